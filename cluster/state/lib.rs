@@ -228,9 +228,12 @@ impl State {
                 command::batch::apply_for_source(self, source.as_deref(), edits)
             }
             Command::Domain(command) => {
-                let changed = apply(self)?;
+                let changed = domains::follow_moves(self, command.name(), apply)?;
                 mta_sts::follow_domain(self, command.name());
                 Ok(changed)
+            }
+            Command::Recipients(_) if let Some(RowKey::Domain(name)) = command.row() => {
+                domains::follow_moves(self, name, apply)
             }
             Command::Setting(_) => {
                 let published_tlsa = self.certificates().publishes_tlsa();

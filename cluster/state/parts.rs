@@ -11,6 +11,7 @@ use mxfleet_util::codec::{self, CodecError, Kind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::domains::domain_of_route;
 use crate::{State, TABLES};
 
 #[cfg(any(test, feature = "testing"))]
@@ -111,8 +112,8 @@ impl State {
     /// Computes what is not saved, once all tables are loaded.
     pub(crate) fn derive_from_tables(&mut self) {
         self.derive_from_settings();
-        for (domain, bytes) in self.recipient_lists.sizes() {
-            self.domains.restore_list(domain, bytes);
+        for domain in self.recipient_lists.names().map(domain_of_route) {
+            self.domains.restore_list(domain, self.recipient_lists.bytes_of(domain));
         }
     }
 

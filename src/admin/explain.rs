@@ -10,7 +10,7 @@ use mxfleet_base::smtp::{Address, AddressError, ReversePath, command};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_inbound::filter::{Refusal, Screening};
 use mxfleet_inbound::policy::{Decision, OUTAGE};
-use mxfleet_state::domains::OutageRecipients;
+use mxfleet_state::domains::{Domain, OutageRecipients};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -68,6 +68,20 @@ pub struct Explanation {
     pub rule: Option<String>,
     /// The last callout for the recipient.
     pub last_check: Option<CalloutRow>,
+    /// Whether `route` is the second route of the domain.
+    #[serde(default)]
+    pub is_second_route: bool,
+    /// Whether the recipient is refused unless the client uses TLS.
+    #[serde(default)]
+    pub requires_tls: bool,
+}
+
+impl Explanation {
+    /// Returns the route for people, if the mail would take one.
+    pub fn route_text(&self) -> Option<String> {
+        let remark = if self.is_second_route { " (second route)" } else { "" };
+        Some(format!("{}{remark}", self.route.as_ref()?))
+    }
 }
 
 answers! {
@@ -138,7 +152,10 @@ async fn rcpt(
         reply,
         domain: found.matched_row().map(|row| row.name.clone()),
         recipient: found.row().map(|_| to.address.mailbox().into_owned()),
-        route: found.row().map(|row| row.route.to_string()),
+        route: found.route().map(|row| row.route.to_string()),
+        is_second_route: found.route().is_some_and(Domain::is_second_route),
+        requires_tls: found.row().is_some_and(|row| row.options.require_tls)
+            && !to.address.is_postmaster(),
         rule: screening.rule_note,
         last_check: last_callout(&admin.view(), &to.key()),
     })

@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use mxfleet_base::smtp::{Address, canned, command};
 use mxfleet_base::system::clock::wall_time;
-use mxfleet_delivery::route::{ResolvedServer, RouteFailure};
+use mxfleet_delivery::route::{ResolvedServer, RouteFailure, resolve};
 use mxfleet_inbound::filter::blocked_by_rules;
 use mxfleet_inbound::policy::Decision;
-use mxfleet_state::{State, domain_of};
+use mxfleet_state::State;
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -90,7 +90,16 @@ pub(super) async fn replay(admin: &Admin, envelopes: &[Envelope]) -> Answer<Vec<
     let (state, now) = (admin.view(), wall_time());
     let mut answers: Vec<Replayed> =
         envelopes.iter().map(|envelope| replay_one(admin, &state, envelope, now)).collect();
-    let domain = |answer: &Replayed| Some(domain_of(answer.recipient.as_ref()?).to_lowercase());
+    // The servers are looked up by the name of a second route, or else by the domain.
+    let domain = |answer: &Replayed| {
+        let to = resolve(&state, Address::parse(answer.recipient.as_ref()?, true).ok()?);
+        let destination = to.routed(&state);
+        Some(if destination.is_second() {
+            destination.route_name()
+        } else {
+            to.address.domain().into()
+        })
+    };
     let until = Instant::now() + LOOKUPS_TIMEOUT;
     let look_up =
         |domain: String| async move { (resolve_servers(admin, &domain, until).await, domain) };
@@ -144,7 +153,7 @@ fn replay_one(admin: &Admin, state: &State, envelope: &Envelope, now: UnixTime) 
             None if is_too_large => rejected("message_size", canned::TOO_BIG.to_string()),
             None => Replayed {
                 recipient: Some(found.recipient.address.mailbox().into_owned()),
-                route: found.row().map(|row| row.route.to_string()),
+                route: found.route().map(|row| row.route.to_string()),
                 needs_callout: found.decision == Decision::Callout,
                 ..Replayed::default()
             },

@@ -53,6 +53,34 @@ pub struct Counts {
     pub removed: u64,
     /// The number of rejected recipients, by reason. Reasons with a count of zero are omitted.
     pub rejected: BTreeMap<Reason, u64>,
+    /// How the accepted mail came from its senders.
+    #[serde(default)]
+    pub incoming: Encrypted,
+    /// How the delivered mail went to the next server.
+    #[serde(default)]
+    pub outgoing: Encrypted,
+}
+
+/// The numbers of recipients whose mail traveled with and without TLS.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Encrypted {
+    /// The number of recipients whose mail was encrypted.
+    pub tls: u64,
+    /// The number of recipients whose mail was not.
+    pub plain: u64,
+}
+
+impl Encrypted {
+    fn add(&mut self, other: Self) {
+        self.tls += other.tls;
+        self.plain += other.plain;
+    }
+
+    /// Describes the encrypted part, if there was any mail. It is 100% only if all was encrypted.
+    fn part(self) -> Option<String> {
+        let all = self.tls + self.plain;
+        Some(format!("{}% ({} of {all})", (100 * self.tls).checked_div(all)?, self.tls))
+    }
 }
 
 /// The mail statistics of one interval: a minute, an hour or a day.
@@ -88,13 +116,25 @@ pub struct FleetStats {
 impl Counts {
     fn from_values(values: &Values) -> Self {
         let rejected = Reason::ALL.map(|reason| (reason, values.get(Measure::Rejected(reason))));
+        let encrypted = |measure: fn(bool) -> Measure| Encrypted {
+            tls: values.get(measure(true)),
+            plain: values.get(measure(false)),
+        };
         Self {
+            incoming: encrypted(|is_encrypted| Measure::Received { is_encrypted }),
+            outgoing: encrypted(|is_encrypted| Measure::Sent { is_encrypted }),
             accepted: values.get(Measure::Accepted),
             delivered: values.get(Measure::Delivered),
             failed: values.get(Measure::Failed).saturating_sub(values.get(Measure::Requeued)),
             removed: values.get(Measure::Removed),
             rejected: rejected.into_iter().filter(|(_, count)| *count > 0).collect(),
         }
+    }
+
+    /// Returns which part of the mail was encrypted, in each direction that had any.
+    pub fn encrypted_parts(&self) -> Vec<String> {
+        let legs = [(self.incoming, "from senders"), (self.outgoing, "to the mail servers")];
+        legs.iter().filter_map(|(leg, way)| Some(format!("{} {way}", leg.part()?))).collect()
     }
 
     /// Returns the number of rejected recipients, summed over all reasons.
@@ -112,6 +152,8 @@ impl FleetStats {
             total.delivered += counts.delivered;
             total.failed += counts.failed;
             total.removed += counts.removed;
+            total.incoming.add(counts.incoming);
+            total.outgoing.add(counts.outgoing);
             for (reason, count) in &counts.rejected {
                 *total.rejected.entry(*reason).or_default() += count;
             }

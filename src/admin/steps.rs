@@ -39,10 +39,9 @@ enum Action {
     /// Replaces a recipient list, which may be too long for one command.
     List {
         customer: String,
-        domain: String,
+        route: String,
         entries: Vec<String>,
-        /// A warning about content of the uploaded file other than the entries.
-        warning: Option<String>,
+        warnings: Vec<String>,
     },
 }
 
@@ -100,30 +99,25 @@ impl Step {
         (!state.is_in_effect(&edit.clone().into())).then(|| Self::new(field, edit))
     }
 
+    /// Creates the step that replaces the recipient list of a `route` of the domain `row`.
     pub(super) fn replace_recipient_list(
+        field: &'static str,
         row: &Domain,
+        route: String,
         entries: Vec<String>,
-        warning: Option<String>,
+        warnings: Vec<String>,
     ) -> Self {
-        Self {
-            field: "recipients",
-            suspect: "recipients",
-            action: Action::List {
-                customer: row.customer.clone(),
-                domain: row.name.clone(),
-                entries,
-                warning,
-            },
-        }
+        let action = Action::List { customer: row.customer.clone(), route, entries, warnings };
+        Self { field, suspect: field, action }
     }
 
     /// Returns the warnings for the operator about the recipient lists in `steps`.
     pub(super) fn warnings(steps: &[Self]) -> Vec<String> {
-        let warning = |step: &Self| match &step.action {
-            Action::Edit(_) => None,
-            Action::List { warning, .. } => warning.clone(),
+        let warnings = |step: &Self| match &step.action {
+            Action::Edit(_) => Vec::new(),
+            Action::List { warnings, .. } => warnings.clone(),
         };
-        steps.iter().filter_map(warning).collect()
+        steps.iter().flat_map(warnings).collect()
     }
 
     /// Returns the edits that carry out this step. `upload` is the ID that ties together the parts
@@ -131,8 +125,8 @@ impl Step {
     fn edits(&self, upload: u128) -> Vec<Edit> {
         match &self.action {
             Action::Edit(edit) => vec![edit.clone()],
-            Action::List { customer, domain, entries, .. } => {
-                Edit::replace_recipients(customer, domain, entries, upload)
+            Action::List { customer, route, entries, .. } => {
+                Edit::replace_recipients(customer, route, entries, upload)
             }
         }
     }
@@ -219,7 +213,12 @@ impl Admin {
             return Ok(answer);
         }
         self.ensure_verp_key(&steps).await?;
-        let edits = steps.iter().flat_map(|step| step.edits(id)).collect();
+        // The first list is uploaded under the ID of the request, and another under the next one.
+        let (mut edits, mut upload) = (Vec::new(), id);
+        for step in &steps {
+            edits.extend(step.edits(upload));
+            upload = upload.wrapping_add(matches!(step.action, Action::List { .. }).into());
+        }
         let request = |command| Request { id, ..request(command, options) };
         match self.cluster.edit_atomically(edits, &clock(), request).await? {
             Ok(_) => Ok(answer),

@@ -1,9 +1,11 @@
 //! The `mxfleet domain` commands, which list, add, change and remove domains.
 
+use std::path::{Path, PathBuf};
+
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
 use mxfleet_admin::domains::{
-    DEFAULTS, DomainCall, DomainFilter, DomainRow, DomainValues, Observed, RecipientFile,
+    DEFAULTS, DomainArgs, DomainCall, DomainFilter, DomainRow, DomainValues, IncidentRow, Observed,
     UncountedRow, WorkaroundRow,
 };
 use mxfleet_admin::own::explicit_value;
@@ -40,24 +42,23 @@ pub(super) fn run(
             );
         }
         DomainCall::Show { .. } => return show(client.call(&Call::Domain(call))?, output),
-        DomainCall::Recipients { name, add, remove, .. } => {
+        DomainCall::Recipients { name, add, remove, second, .. } => {
             if add.is_empty() && remove.is_empty() {
                 let recipients: Vec<String> = client.call(&Call::Domain(call))?;
                 let rows = recipients.iter().map(|recipient| cells![recipient]);
                 return output.table(&recipients, &["RECIPIENT"], rows);
             }
-            let name = name.clone();
+            let (name, done) = (name.clone(), if *second { "moved" } else { "added or removed" });
             let changed: Changed = client.call(&Call::Domain(call))?;
-            let message =
-                format!("{} of {name} added or removed", pluralize(changed.changed, "recipient"));
+            let message = format!("{} of {name} {done}", pluralize(changed.changed, "recipient"));
             return output.message(&changed, &message);
         }
         DomainCall::Add(args) => {
-            read_recipient_file(&mut args.list)?;
+            read_recipient_files(args)?;
             format!("domain {} added", args.name)
         }
         DomainCall::Set(args) => {
-            read_recipient_file(&mut args.list)?;
+            read_recipient_files(args)?;
             format!("domain {} changed", args.name)
         }
         DomainCall::Maintenance { name, more, over, .. } => {
@@ -67,6 +68,9 @@ pub(super) fn run(
                 true => format!("the maintenance of {which} is over"),
                 false => format!("maintenance of {which} announced: mail waits until it ends"),
             }
+        }
+        DomainCall::Promote { name, .. } => {
+            format!("the second route of {name} is now its only one")
         }
         DomainCall::HandOver { name } => format!("{name} gets the queued mail of earlier owners"),
         DomainCall::Remove { name } => {
@@ -79,10 +83,13 @@ pub(super) fn run(
     output.print_change_or_noop(&changed, &message)
 }
 
-fn read_recipient_file(recipients: &mut RecipientFile) -> anyhow::Result<()> {
-    if let Some(file) = &recipients.file {
-        recipients.entries = Some(input::read(file)?.lines().map(str::to_owned).collect());
-    }
+fn read_recipient_files(DomainArgs { list, second, .. }: &mut DomainArgs) -> anyhow::Result<()> {
+    let is_stdin = |file: &Option<PathBuf>| file.as_deref() == Some(Path::new("-"));
+    let is_twice = is_stdin(&list.file) && is_stdin(&second.second_file);
+    anyhow::ensure!(!is_twice, "only one list can come from standard input");
+    let lines = |file: &Path| input::read(file).map(|it| it.lines().map(str::to_owned).collect());
+    list.entries = list.file.as_deref().map(lines).transpose()?;
+    second.second_entries = second.second_file.as_deref().map(lines).transpose()?;
     Ok(())
 }
 
@@ -173,27 +180,34 @@ fn list(domains: &Vec<DomainRow>, output: Output) -> anyhow::Result<()> {
     output.table(domains, &header, rows)
 }
 
-/// Describes the open incident or the maintenance of the domain's servers, or returns `-` if there
+fn describe_incident(incident: &IncidentRow) -> String {
+    let problem = match incident.problem {
+        ProblemKind::Down => "down",
+        ProblemKind::RejectsRelay => "rejects us",
+        ProblemKind::RejectsRecipients => "rejects good mail",
+        ProblemKind::Forbidden => "address not allowed",
+        ProblemKind::Loop => "mail loop",
+        ProblemKind::Slow => "slow",
+        ProblemKind::Incompatible => "lacks TLS or XCLIENT",
+        ProblemKind::Certificate => "has no valid certificate",
+    };
+    let cause = match incident.cause {
+        Cause::Path => format!(" for {}", incident.failing_hosts.join(", ")),
+        Cause::Host => " (cause: our hosts)".to_owned(),
+        Cause::Server => String::new(),
+    };
+    let (since, reply) = (display_time(&incident.since), ellipsize(&incident.reply, 80));
+    format!("{problem}{cause} since {since}: {reply}")
+}
+
+/// Describes the open incidents or the maintenance of the domain's servers, or returns `-` if there
 /// is neither.
 fn server_status(domain: &DomainRow) -> String {
-    if let Some(incident) = &domain.observed.incident {
-        let problem = match incident.problem {
-            ProblemKind::Down => "down",
-            ProblemKind::RejectsRelay => "rejects us",
-            ProblemKind::RejectsRecipients => "rejects good mail",
-            ProblemKind::Forbidden => "address not allowed",
-            ProblemKind::Loop => "mail loop",
-            ProblemKind::Slow => "slow",
-            ProblemKind::Incompatible => "lacks TLS or XCLIENT",
-            ProblemKind::Certificate => "has no valid certificate",
-        };
-        let cause = match incident.cause {
-            Cause::Path => format!(" for {}", incident.failing_hosts.join(", ")),
-            Cause::Host => " (cause: our hosts)".to_owned(),
-            Cause::Server => String::new(),
-        };
-        let (since, reply) = (display_time(&incident.since), ellipsize(&incident.reply, 80));
-        return format!("{problem}{cause} since {since}: {reply}");
+    let Observed { incident, second_incident, .. } = &domain.observed;
+    let second = second_incident.iter().map(|it| format!("second route {}", describe_incident(it)));
+    let incidents = Vec::from_iter(incident.iter().map(describe_incident).chain(second));
+    if !incidents.is_empty() {
+        return incidents.join("; ");
     }
     match &domain.observed.maintenance {
         Some(window) => format!(
@@ -215,6 +229,7 @@ fn options(domain: &DomainRow) -> Vec<String> {
         alias_of: None,
         tls: None,
         recipients: None,
+        second_recipients: None,
         ..own
     };
     // Serializing cannot fail, because the values are only strings, numbers and the like.
@@ -241,5 +256,11 @@ fn options(domain: &DomainRow) -> Vec<String> {
         patterns => format!("{} valid recipients, {patterns} patterns", list.addresses),
     });
     let source = domain.observed.source.iter().map(|name| format!("source {name}"));
-    source.chain(list).chain(options).collect()
+    let second = domain.observed.second_recipient_list.map(|list| {
+        format!(
+            "{} on the second route",
+            pluralize((list.addresses + list.patterns) as u64, "recipient")
+        )
+    });
+    source.chain(list).chain(options).chain(second).collect()
 }

@@ -16,11 +16,14 @@ pub(super) fn run(call: ExplainCall, client: &AdminClient, output: Output) -> an
     let check = if explanation.check == "all" { "all checks" } else { &explanation.check };
     let row = cells![result, check, explanation.reply];
     output.table(&explanation, &["RESULT", "DECIDED BY", "REPLY"], [row])?;
-    if let Explanation { domain: Some(domain), recipient: Some(to), route: Some(route), .. } =
-        &explanation
+    if let Explanation { domain: Some(domain), recipient: Some(to), .. } = &explanation
+        && let Some(route) = explanation.route_text()
         && output == Output::Table
     {
         write_out(&format!("\nDomain:     {domain}\nRecipient:  {to}\nRoute:      {route}"))?;
+    }
+    if explanation.requires_tls && output == Output::Table {
+        write_out("TLS:        required from the client")?;
     }
     if let (Some(rule), Output::Table) = (&explanation.rule, output) {
         write_out(&format!("Rule:       {}", sanitize(rule)))?;

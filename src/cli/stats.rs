@@ -32,6 +32,9 @@ pub(super) fn run(call: StatsCall, client: &AdminClient, output: Output) -> anyh
         for (reason, count) in stats.total().rejected {
             eprintln!("rejected, {}: {count}", reason.label().to_lowercase());
         }
+        for part in stats.total().encrypted_parts() {
+            eprintln!("encrypted: {part}");
+        }
         for missing in stats.problems.iter().chain(&stats_gaps(&stats)) {
             eprintln!("warning: {}", sanitize(missing));
         }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use mxfleet_base::smtp::{Address, AddressSearch, Destination, Envelope, Recipient};
 use mxfleet_spool::Message;
+use mxfleet_state::State;
 
 /// Conditions that a queued message must all meet to be selected. The default selects everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,12 +32,12 @@ impl Matcher {
 
     /// Returns whether the sender, the client and at least one pending recipient of `message` meet
     /// the conditions.
-    pub fn matches(&self, message: &Message) -> bool {
+    pub fn matches(&self, state: &State, message: &Message) -> bool {
         let Envelope { mail_from, origin, recipients, .. } = &*message.envelope;
         let mut waiting =
-            recipients.iter().zip(&message.states).filter(|(_, state)| state.outcome.is_none());
+            recipients.iter().zip(&message.states).filter(|(_, it)| it.outcome.is_none());
         self.includes_origin(mail_from.as_ref(), origin.ip)
-            && waiting.any(|(to, _)| self.includes(&message.envelope, to))
+            && waiting.any(|(to, _)| self.includes(state, &message.envelope, to))
     }
 
     pub(crate) fn includes_origin(&self, sender: Option<&Address>, client: Option<IpAddr>) -> bool {
@@ -46,8 +47,8 @@ impl Matcher {
 
     /// Returns whether a recipient meets the conditions on address and destination. Its original
     /// address in an alias domain counts too.
-    pub fn includes(&self, envelope: &Envelope, to: &Recipient) -> bool {
-        self.includes_recipient(to, || envelope.destination(to))
+    pub fn includes(&self, state: &State, envelope: &Envelope, to: &Recipient) -> bool {
+        self.includes_recipient(to, || envelope.routed(state, to))
     }
 
     pub(crate) fn includes_recipient(

@@ -58,8 +58,8 @@ impl TableCommand for BlacklistCommand {
         let now = state.request_time;
         match self {
             Self::Report { node, id, events } => {
-                let mut events = events.clone();
-                events.retain(|event| event.is_current(&state.domains));
+                let events = events.iter().filter(|event| event.is_current(&state.domains));
+                let events = Vec::from_iter(events.filter_map(|it| it.on_present_route(state)));
                 let (policies, blacklist) = state.blacklist_mut();
                 let counted = blacklist.report(policies, now, (*node, *id), &events)?;
                 for event in &events {

@@ -26,6 +26,8 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
+
 pub use commands::BlacklistCommand;
 pub(super) use commands::remove;
 pub use guard::FrozenDomain;
@@ -39,16 +41,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub(super) use table::Blacklist;
 
-use crate::domains::Domains;
+use crate::domains::{Domains, SECOND_PREFIX};
 use crate::text::ADDRESS_BYTES_MAX;
-use crate::{CommandError, HostId, OwnerId, domain_of};
+use crate::{CommandError, HostId, OwnerId, State, domain_of};
 
 /// The reply of a customer's server about a recipient.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecipientEvent {
     /// The server rejected the recipient permanently as unknown.
     Rejected {
-        /// The [`recipient_key`](crate::domains::recipient_key) of the canonical address.
+        /// The [`recipient_key`](crate::domains::recipient_key) of the canonical address. If the
+        /// server is that of a second route, the key has the name of that route as its domain.
         address: String,
         at: UnixTime,
         /// The start of the server's reply, for display.
@@ -72,6 +75,29 @@ impl RecipientEvent {
     fn is_current(&self, domains: &Domains) -> bool {
         let (Self::Rejected { address, owner, .. } | Self::Accepted { address, owner }) = self;
         domains.is_current(domain_of(address), owner)
+    }
+
+    /// Returns the key of the recipient.
+    pub fn key(&self) -> Cow<'_, str> {
+        let (Self::Rejected { address, .. } | Self::Accepted { address, .. }) = self;
+        match domain_of(address).strip_prefix(SECOND_PREFIX) {
+            Some(domain) => format!("{}@{domain}", local_part(address)).into(),
+            None => address.into(),
+        }
+    }
+
+    /// Returns the event with the key of its recipient, or `None` for a rejection by a server that
+    /// the recipient has left since.
+    fn on_present_route(&self, state: &State) -> Option<Self> {
+        let mut event = self.clone();
+        if let Self::Rejected { address, .. } = &mut event {
+            let key = self.key();
+            if state.route_of_key(&key).is_some_and(|route| route.name != domain_of(address)) {
+                return None;
+            }
+            *address = key.into_owned();
+        }
+        Some(event)
     }
 }
 

@@ -231,6 +231,19 @@ impl Blacklist {
         !history.rejected.is_empty()
     }
 
+    /// Deletes the rejections of the addresses in `domain` that `is_meant` selects. This reads the
+    /// whole table, unless the domain has no rejections.
+    pub(crate) fn clear_where(&mut self, domain: &str, is_meant: impl Fn(&str) -> bool) {
+        if self.domain_counts(domain).tracked == 0 {
+            return;
+        }
+        for AddressHistory { address, history } in self.clone().records() {
+            if !history.rejected.is_empty() && domain_of(address) == domain && is_meant(address) {
+                self.clear(address);
+            }
+        }
+    }
+
     /// Takes an address off the blacklist by deleting its rejections.
     pub(super) fn remove(&mut self, address: &str) -> CommandResult {
         check_address(address)?;

@@ -9,6 +9,7 @@ mod options;
 mod overlap;
 mod ownership;
 mod row;
+mod second;
 mod senders;
 mod smtp;
 mod subdomains;
@@ -30,6 +31,8 @@ pub use overlap::Proof;
 pub use ownership::{OwnerStamp, Period};
 pub use row::{Claim, Domain, wildcard_parent};
 use rpds::RedBlackTreeSetSync;
+pub(crate) use second::follow_moves;
+pub use second::{SECOND_PREFIX, domain_of_route, route_label, second_route_name};
 pub use senders::SenderRules;
 pub use smtp::{Extension, Extensions, ParseExtensionsError, SmtpOptions};
 
@@ -57,6 +60,8 @@ pub struct Domains {
     with_verp: usize,
     /// The number of aliases of each domain that has any.
     targets: Sharded<CompactString, u32>,
+    /// The derived row of each second route, by the name of its domain.
+    second_routes: Sharded<CompactString, Arc<Domain>>,
     pub(super) budgets: budget::Budgets,
 }
 
@@ -79,10 +84,10 @@ impl Domains {
         self.rows.get(name).map(|row| row.value.as_ref())
     }
 
-    /// Returns the options of the domain `name`, or the defaults if there is no such row.
+    /// Returns the options of the domain or route `name`, or the defaults if there is no such row.
     pub fn options(&self, name: &str) -> &DomainOptions {
         static DEFAULTS: LazyLock<DomainOptions> = LazyLock::new(DomainOptions::default);
-        self.get(name).map_or_else(|| &*DEFAULTS, |row| &row.options)
+        self.route(name).map_or_else(|| &*DEFAULTS, |row| &row.options)
     }
 
     /// Returns whether mail for the domain `name` is relayed with a VERP return path.
@@ -150,9 +155,9 @@ impl Domains {
     }
 
     /// Returns the version of a domain's row for [`crate::Request::expected_version`], or 0 if
-    /// there is no such row.
+    /// there is no such row. Both routes of a domain have its version.
     pub fn version(&self, name: &str) -> u64 {
-        self.rows.get(name).map_or(0, |row| row.version)
+        self.rows.get(domain_of_route(name)).map_or(0, |row| row.version)
     }
 
     pub(super) fn require(&self, name: &str) -> Result<&Domain, CommandError> {
@@ -165,6 +170,7 @@ impl Domains {
         if let Some(old) = self.rows.remove(name) {
             self.sorted = Arc::default();
             self.subdomains.remove(name);
+            self.second_routes.remove(name);
             self.budgets.set_list(&old.value, 0);
             self.subtract_from_counts(&old.value);
             self.disown(&old.value);
@@ -178,7 +184,7 @@ impl Domains {
         self.put(at, domain)
     }
 
-    /// Charges the new size of a domain's recipient list to its customer's budget, or fails if that
+    /// Charges the new size of a domain's recipient lists to its customer's budget, or fails if that
     /// would exceed the budget.
     pub(super) fn resize_list(&mut self, name: &str, bytes: u64) -> Result<(), CommandError> {
         self.budgets.check_list(self.require(name)?, bytes)?;
@@ -201,6 +207,7 @@ impl Domains {
     pub(super) fn store(&mut self, at: u64, domain: Domain) {
         let (name, domain) = (CompactString::from(&domain.name), Arc::new(domain));
         self.add_to_counts(&domain);
+        self.derive_second_route(&domain);
         self.sorted = Arc::default();
         let old = self.rows.put(name.clone(), at, Arc::clone(&domain));
         match old.inspect(|old| self.subtract_from_counts(&old.value)) {

@@ -15,7 +15,7 @@ use mxfleet_util::{Added, UnixTime};
 
 use super::lookup::parents;
 use super::subdomains::Subdomains;
-use super::{Domain, Domains};
+use super::{Domain, Domains, domain_of_route, second_route_name};
 use crate::collections::{Sharded, VersionedRow};
 use crate::parts::{Reader, Writer};
 use crate::table::Table;
@@ -28,7 +28,7 @@ const RETENTION: Duration = days(400);
 /// provisioning system.
 const OWNERS_MAX: usize = 16;
 
-/// A domain in the hands of one customer. Only a row of the table yields one.
+/// A route of a domain in the hands of one customer. Only the row of a route yields one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Period {
     domain: Arc<str>,
@@ -40,14 +40,14 @@ pub struct Period {
 pub type OwnerStamp = Added<19, OwnerId>;
 
 impl Period {
-    /// Returns the name of the domain or wildcard.
+    /// Returns the name of the domain or wildcard, or of its second route.
     pub fn domain(&self) -> &str {
         &self.domain
     }
 
-    /// Returns the domain's row, unless this period has ended.
+    /// Returns the route's row, unless this period has ended.
     pub fn row<'a>(&self, state: &'a State) -> Option<&'a Domain> {
-        state.domains.get(&self.domain).filter(|row| row.owner == self.owner)
+        state.domains.route(&self.domain).filter(|row| row.owner == self.owner)
     }
 
     /// Returns the stamp for a command that reports a fact of this period.
@@ -95,7 +95,7 @@ impl FormerOwners {
     /// Returns when the last period of ownership of the domain `name` ended, or the epoch if none
     /// has.
     pub(crate) fn ended_at(&self, name: &str) -> UnixTime {
-        self.of(name).last().map_or(UnixTime::EPOCH, |(_, at)| *at)
+        self.of(domain_of_route(name)).last().map_or(UnixTime::EPOCH, |(_, at)| *at)
     }
 
     fn add(&mut self, name: &str, owner: OwnerId, now: UnixTime) {
@@ -125,9 +125,9 @@ impl FormerOwners {
 }
 
 impl Domains {
-    /// Returns the current period of the domain `name`, if there is such a row.
+    /// Returns the current period of the domain or route `name`, if there is such a row.
     pub fn period(&self, name: &str) -> Option<Period> {
-        self.get(name).map(Domain::period)
+        self.route(name).map(Domain::period)
     }
 
     /// Returns the current period of the domain `name`, unless it has begun after `time`.
@@ -137,7 +137,7 @@ impl Domains {
 
     /// Returns whether a fact with this stamp belongs to the current period of the domain `name`.
     pub(crate) fn is_current(&self, name: &str, stamp: &OwnerStamp) -> bool {
-        stamp.get().is_none_or(|owner| self.get(name).is_some_and(|row| row.owner == *owner))
+        stamp.get().is_none_or(|owner| self.route(name).is_some_and(|row| row.owner == *owner))
     }
 
     /// Returns whether exactly this domain name has a former owner. Matching wildcards do not
@@ -160,7 +160,9 @@ impl Domains {
 pub(super) fn end_period(state: &mut State, name: &str, owner: OwnerId) {
     state.domains.former.add(name, owner, state.request_time);
     state.domains.restore_list(name, 0);
-    state.for_each_table(|table| table.forget_domain(name));
+    for route in [name, &second_route_name(name)] {
+        state.for_each_table(|table| table.forget_domain(route));
+    }
     // The blacklist has no index by domain, so it is searched once for all names in `ended`.
     state.ended.push(name.to_owned());
 }

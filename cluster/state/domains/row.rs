@@ -81,7 +81,7 @@ impl Domain {
     ///
     /// Fails if the name is not in lowercase A-label form, or if the route, an option or the sender
     /// rules are invalid. Also fails for an alias of a wildcard, and for a wildcard that covers a
-    /// top-level domain or has an MTA-STS policy.
+    /// top-level domain, or has an MTA-STS policy or a second route.
     pub fn check(&self) -> Result<(), CommandError> {
         let name = &self.name;
         let parent = wildcard_parent(name);
@@ -107,6 +107,12 @@ impl Domain {
             return Err(CommandError::invalid(format!(
                 "{name} cannot have an MTA-STS policy, because a policy is for exactly one domain; \
                  add the subdomains that need one with `mxfleet domain add`"
+            )));
+        }
+        if parent.is_some() && self.options.second_route.is_some() {
+            return Err(CommandError::invalid(format!(
+                "{name} cannot have a second route, because mailboxes move in exactly one domain; \
+                 add the subdomain that needs one with `mxfleet domain add`"
             )));
         }
         self.options.check()?;

@@ -60,7 +60,7 @@ impl TableCommand for IncidentCommand {
                 Arc::make_mut(&mut state.incidents.servers).insert(*host, *servers);
                 for report in reports {
                     let ServerReport { domain, owner, .. } = report;
-                    if state.domains.get(domain).is_none()
+                    if state.domains.route(domain).is_none()
                         || !state.domains.is_current(domain, owner)
                     {
                         continue;
@@ -83,7 +83,7 @@ impl TableCommand for IncidentCommand {
                 // Only existing domains are recorded, so that the customer's storage budget also
                 // bounds its notification record.
                 let mut started = started.clone();
-                started.retain(|(domain, _)| state.domains.get(domain).is_some());
+                started.retain(|(domain, _)| state.domains.route(domain).is_some());
                 state.incidents.notifications.record(customer, &started, ended, now);
                 Ok(1)
             }

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{IncidentsView, outages};
-use crate::domains::Period;
+use crate::domains::{Domain, Period, domain_of_route};
 use crate::{CommandError, CommandResult, State};
 
 const MAINTENANCE_MAX: Duration = days(7);
@@ -37,14 +37,16 @@ pub(crate) fn summary(domains: &[String], window: Option<MaintenanceWindow>) -> 
 impl IncidentsView<'_> {
     /// Returns the current or next maintenance window of a domain's server.
     pub fn maintenance(self, domain: &str) -> Option<MaintenanceWindow> {
-        self.state.incidents.maintenance.get(domain).copied()
+        self.state.incidents.maintenance.get(domain_of_route(domain)).copied()
     }
 
-    /// Returns the periods of the domains whose server is in maintenance.
+    /// Returns the periods of the routes whose server is in maintenance.
     pub fn in_maintenance(self, now: AgreedTime) -> Vec<Period> {
         let names = self.state.incidents.maintenance.keys();
         let running = names.filter(|name| self.maintenance_until(name, now).is_some());
-        running.filter_map(|name| self.state.domains.period(name)).collect()
+        let domains = &self.state.domains;
+        let rows = running.filter_map(|name| domains.get(name));
+        rows.flat_map(|row| domains.own_routes(row)).map(Domain::period).collect()
     }
 
     /// Returns when the maintenance of a domain's server ends, or `None` if none is in progress at

@@ -5,6 +5,9 @@
 //! their causes from the reports of all hosts; incidents are not stored. `outages.rs` keeps their
 //! history.
 //!
+//! Reports, notifications and outages belong to a route, so their `domain` is the name of a route.
+//! Maintenance concerns both routes of a domain.
+//!
 //! Reports expire unless their host repeats them, so the reports of a lost host disappear.
 
 mod commands;
@@ -33,6 +36,7 @@ use serde::{Deserialize, Serialize};
 use strum::{EnumProperty, IntoStaticStr};
 
 use crate::OwnerId;
+use crate::domains::domain_of_route;
 use crate::table::{Table, save_fields, save_whole};
 use crate::{HostId, State};
 
@@ -231,10 +235,11 @@ impl Incidents {
 
     /// Deletes the reports about servers in maintenance, which would be stale at its end.
     fn discard_in_maintenance(&mut self, now: UnixTime) {
-        for (domain, _) in self.maintenance.iter().filter(|(_, window)| window.starts_at <= now) {
-            if self.domains.contains_key(domain) {
-                Arc::make_mut(&mut self.domains).remove(domain);
-            }
+        let has_begun = |route: &String| {
+            self.maintenance.get(domain_of_route(route)).is_some_and(|it| it.starts_at <= now)
+        };
+        if !self.maintenance.is_empty() && self.domains.keys().any(has_begun) {
+            Arc::make_mut(&mut self.domains).retain(|route, _| !has_begun(route));
         }
     }
 

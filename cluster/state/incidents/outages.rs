@@ -7,6 +7,7 @@
 //! its queue at once, by the host that had accepted them. So a report can be repeated, needs no
 //! memory after a restart, and does not grow when mail is transferred.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use mxfleet_util::{AgreedTime, UnixTime};
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, Incident, ProblemKind};
+use crate::domains::Domain;
 use crate::table::{Table, save_fields};
 use crate::text::shorten_reply;
 use crate::{HostId, State};
@@ -168,7 +170,7 @@ pub(crate) fn follow(state: &mut State) {
     let is_old =
         |outage: &Outage| outage.ended_at.is_some_and(|at| at + days(OUTAGE_RETENTION_DAYS) < now);
     let incidents = state.incidents().open(AgreedTime::new(now));
-    let failing: BTreeSet<&str> = incidents.iter().map(|incident| incident.domain).collect();
+    let failing: BTreeSet<&str> = incidents.iter().map(|incident| &*incident.route.name).collect();
     for (domain, row) in state.outages.0.iter() {
         let has_ended = row.ongoing().is_some() && !failing.contains(&**domain);
         if has_ended || row.outages.first().is_some_and(is_old) {
@@ -182,7 +184,7 @@ pub(crate) fn follow(state: &mut State) {
         }
     }
     for incident in &incidents {
-        let known = outages.0.get(incident.domain);
+        let known = outages.0.get(incident.route.name.as_str());
         let mut all = known.map(|row| row.outages.clone()).unwrap_or_default();
         let ongoing = all.pop_if(|last| last.ended_at.is_none());
         let ended_at = all.last().and_then(|last| last.ended_at).filter(|_| ongoing.is_none());
@@ -194,7 +196,7 @@ pub(crate) fn follow(state: &mut State) {
         all.drain(..all.len().saturating_sub(OUTAGES_MAX - 1));
         all.push(outage.updated_from(incident, now));
         let row = DomainOutages { outages: all };
-        outages.put(incident.domain, row);
+        outages.put(&incident.route.name, row);
     }
     state.outages = outages;
 }
@@ -220,6 +222,15 @@ impl<'a> OutagesView<'a> {
     pub fn of_domain(self, domain: &str) -> impl Iterator<Item = &'a Outage> + use<'a> {
         let all = self.row(domain).into_iter().flat_map(|row| row.outages.iter().rev());
         all.filter(|outage| outage.ours_at.is_none())
+    }
+
+    /// Returns the outages of the routes that the mail of the domain `row` takes, newest first.
+    pub fn of_routes(self, row: &'a Domain) -> Vec<(&'a Domain, &'a Outage)> {
+        let routes = self.state.domains.routes(row);
+        let of_route = |route: &'a Domain| self.of_domain(&route.name).map(move |it| (route, it));
+        let mut all = Vec::from_iter(routes.flat_map(of_route));
+        all.sort_by_key(|(_, outage)| Reverse(outage.began_at));
+        all
     }
 
     /// Returns the start of a domain's ongoing outage, whatever its cause.

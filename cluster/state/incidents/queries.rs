@@ -20,7 +20,7 @@ use super::{
     DomainReports, Finding, IncidentNotice, IncidentNotifications, ProblemKind, Reported,
     ServerProblem,
 };
-use crate::domains::Domain;
+use crate::domains::{Domain, domain_of_route};
 use crate::hosts::HostState;
 use crate::settings::queue;
 use crate::{HostId, OwnerId, Route, State};
@@ -79,6 +79,8 @@ impl Cause {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Incident<'a> {
     pub domain: &'a str,
+    /// The row of the domain's route that leads to the server.
+    pub route: &'a Domain,
     /// The ID of the customer that owns the domain.
     pub customer: &'a str,
     /// What is wrong with the server, according to the host that noticed the problem first.
@@ -118,10 +120,15 @@ impl<'a> IncidentsView<'a> {
         rows.filter_map(|(domain, row)| self.incident(domain, row, now)).collect()
     }
 
-    /// Returns the open incident of `domain`, if it has one.
+    /// Returns the open incident of the route with the name `domain`, if it has one.
     pub fn of_domain(self, domain: &str, now: AgreedTime) -> Option<Incident<'a>> {
         let (domain, row) = self.state.incidents.domains.get_key_value(domain)?;
         self.incident(domain, row, now)
+    }
+
+    /// Returns the open incidents of the routes that the mail of the domain `row` takes.
+    pub fn of_routes(self, row: &Domain, now: AgreedTime) -> Vec<Incident<'a>> {
+        self.state.domains.routes(row).filter_map(|it| self.of_domain(&it.name, now)).collect()
     }
 
     /// Returns whether a host reports that the server of a domain is down, and no host has reached
@@ -168,7 +175,7 @@ impl<'a> IncidentsView<'a> {
 
     /// Returns what the customer of `domain` was last notified of, until it is notified of the end.
     pub fn last_notice(self, domain: &str) -> Option<IncidentNotice> {
-        let customer = &self.state.domains.get(domain)?.customer;
+        let customer = &self.state.domains.route(domain)?.customer;
         self.state.incidents.notifications.get(customer)?.domains.get(domain).copied()
     }
 
@@ -215,7 +222,7 @@ impl<'a> IncidentsView<'a> {
         row: &'a DomainReports,
         now: AgreedTime,
     ) -> Option<Incident<'a>> {
-        let customer = &self.state.domains.get(domain)?.customer;
+        let route = self.state.domains.route(domain)?;
         if self.maintenance_until(domain, now).is_some() {
             return None;
         }
@@ -239,8 +246,9 @@ impl<'a> IncidentsView<'a> {
             None => (first(false)?, Cause::Host),
         };
         Some(Incident {
-            domain,
-            customer,
+            domain: domain_of_route(domain),
+            route,
+            customer: &route.customer,
             kind: problem.kind,
             cause,
             since: row.since,
@@ -272,7 +280,7 @@ impl<'a> IncidentsView<'a> {
         let mut numbers = HashMap::new();
         for (at, (domain, row)) in self.state.incidents.domains.iter().enumerate() {
             let Some(server) = self.server_of(domain) else { continue };
-            let Some(customer) = self.state.domains.get(domain).map(|it| it.owner) else {
+            let Some(customer) = self.state.domains.route(domain).map(|it| it.owner) else {
                 continue;
             };
             let server = *numbers.entry(server).or_insert((at, customer));
@@ -309,7 +317,7 @@ impl<'a> IncidentsView<'a> {
     /// Identifies the server of a domain: domains with the same fixed route share one, and so do
     /// those of a customer that are routed by their MX records.
     fn server_of(self, domain: &str) -> Option<(&'a Route, Option<&'a str>)> {
-        let row = self.state.domains.get(domain)?;
+        let row = self.state.domains.route(domain)?;
         Some((&row.route, (row.route == Route::Mx).then_some(&row.customer)))
     }
 }

@@ -3,10 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::RecipientLists;
+use crate::domains::{SECOND_PREFIX, domain_of_route};
 use crate::table::TableCommand;
-use crate::{CommandResult, RowKey, State};
+use crate::{CommandError, CommandResult, RowKey, State};
 
-/// A command that changes the recipient list of a domain.
+/// A command that changes a recipient list. Its `domain` is the name of a route: of the first one for
+/// the valid recipients, or of the second one for those that take it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecipientsCommand {
@@ -54,20 +56,20 @@ impl TableCommand for RecipientsCommand {
             Self::Commit { domain, upload, parts } => {
                 let count =
                     change_list(state, domain, |lists| lists.commit(at, domain, *upload, *parts))?;
-                state.domains.touch(at, domain)?;
+                state.domains.touch(at, domain_of_route(domain))?;
                 Ok(count)
             }
             Self::Remove { domain } => {
                 if change_list(state, domain, |lists| Ok(lists.remove(domain).into()))? == 0 {
                     return Ok(0);
                 }
-                state.domains.touch(at, domain)
+                state.domains.touch(at, domain_of_route(domain))
             }
             Self::Change { domain, add, remove } => {
                 let count =
                     change_list(state, domain, |lists| lists.change(at, domain, add, remove))?;
                 if count > 0 {
-                    state.domains.touch(at, domain)?;
+                    state.domains.touch(at, domain_of_route(domain))?;
                 }
                 Ok(count)
             }
@@ -77,7 +79,10 @@ impl TableCommand for RecipientsCommand {
     fn summary(&self) -> Option<String> {
         match self {
             Self::Stage { .. } => None,
-            Self::Commit { domain, .. } => Some(format!("domain set {domain} --recipients")),
+            Self::Commit { domain, .. } => Some(match domain.strip_prefix(SECOND_PREFIX) {
+                Some(domain) => format!("domain set {domain} --second-recipients"),
+                None => format!("domain set {domain} --recipients"),
+            }),
             Self::Remove { domain } => Some(format!("domain set {domain} --no-recipients")),
             Self::Change { domain, add, remove } => Some(change_summary(domain, add, remove)),
         }
@@ -87,7 +92,7 @@ impl TableCommand for RecipientsCommand {
         match self {
             Self::Stage { .. } => None,
             Self::Commit { domain, .. } | Self::Remove { domain } | Self::Change { domain, .. } => {
-                Some(RowKey::Domain(domain))
+                Some(RowKey::Domain(domain_of_route(domain)))
             }
         }
     }
@@ -97,10 +102,14 @@ impl TableCommand for RecipientsCommand {
 /// its customer.
 fn change_list(
     state: &mut State,
-    domain: &str,
+    route: &str,
     change: impl FnOnce(&mut RecipientLists) -> CommandResult,
 ) -> CommandResult {
+    let domain = domain_of_route(route);
     state.domains.require(domain)?;
+    if state.domains.route(route).is_none() {
+        return Err(CommandError::conflict(format!("{domain} has no second route")));
+    }
     let mut lists = state.recipient_lists.clone();
     let outcome = change(&mut lists);
     state.domains.resize_list(domain, lists.bytes_of(domain))?;
@@ -112,5 +121,8 @@ fn change_summary(domain: &str, add: &[String], remove: &[String]) -> String {
     let added = add.iter().map(|entry| format!(" --add {entry}"));
     let options: String =
         added.chain(remove.iter().map(|entry| format!(" --remove {entry}"))).collect();
-    format!("domain recipients {domain}{options}")
+    match domain.strip_prefix(SECOND_PREFIX) {
+        Some(domain) => format!("domain recipients {domain} --second{options}"),
+        None => format!("domain recipients {domain}{options}"),
+    }
 }

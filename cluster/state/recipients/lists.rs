@@ -1,4 +1,5 @@
-//! Recipient lists: the valid recipients of a domain, uploaded by its customer.
+//! Recipient lists: the valid recipients of a domain, and those that take its second route. A list
+//! is stored under the name of its route.
 //!
 //! A recipient list is uploaded in parts, which are staged and then replace the old list
 //! atomically. A list is never modified in place, so it is stored as one string with an index.
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::split_extension;
 use crate::collections::{Sharded, Staging};
+use crate::domains::{SECOND_PREFIX, route_label, second_route_name};
 use crate::parts::{Reader, Writer, in_pieces};
 use crate::table::Table;
 use crate::text::TEXT_OVERHEAD_BYTES;
@@ -206,9 +208,10 @@ impl RecipientLists {
         self.lists.get(domain).map(|row| Arc::clone(&row.value))
     }
 
-    /// Returns the size of a domain's recipient list in bytes, or 0 if it has none.
+    /// Returns the size of both recipient lists of a domain, in bytes.
     pub(crate) fn bytes_of(&self, domain: &str) -> u64 {
-        self.get(domain).map_or(0, RecipientList::bytes) as u64
+        let bytes = |name| self.get(name).map_or(0, RecipientList::bytes) as u64;
+        bytes(domain) + bytes(&second_route_name(domain))
     }
 
     pub(crate) fn stage(
@@ -252,19 +255,22 @@ impl RecipientLists {
         remove: &[String],
     ) -> CommandResult {
         check(add)?;
-        let Some(list) = self.get(domain) else {
+        // A second route begins and may end without recipients.
+        let (may_be_empty, empty) = (domain.starts_with(SECOND_PREFIX), RecipientList::default());
+        let Some(list) = self.get(domain).or(may_be_empty.then_some(&empty)) else {
             return Err(CommandError::not_found(format!("{domain} has no recipient list")));
         };
         if let Some(entry) = remove.iter().find(|entry| !list.is_entry(entry)) {
             return Err(CommandError::not_found(format!(
-                "{entry} is not on the recipient list of {domain}"
+                "{entry} is not on the recipient list of {}",
+                route_label(domain)
             )));
         }
         let removed: HashSet<&str> = remove.iter().map(String::as_str).collect();
         let kept = list.iter().filter(|entry| !removed.contains(entry));
         let new =
             RecipientList::from_entries(at, kept.chain(add.iter().map(String::as_str)).collect());
-        if new.len() == 0 {
+        if new.len() == 0 && !may_be_empty {
             return Err(CommandError::invalid(format!(
                 "the recipient list would be empty, and all mail to {domain} rejected; `mxfleet \
                  domain set {domain} --no-recipients` removes the list"
@@ -313,9 +319,9 @@ impl RecipientLists {
         true
     }
 
-    /// Returns the size in bytes of each domain's list.
-    pub(crate) fn sizes(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.lists.sorted().into_iter().map(|row| (&*row.key, row.value.bytes() as u64))
+    /// Returns the names of the routes that have a list.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.lists.sorted().into_iter().map(|row| &*row.key)
     }
 
     /// Returns the recipient lists in pieces for a snapshot, sorted by domain.

@@ -43,7 +43,8 @@ pub struct RecipientsView<'a> {
 }
 
 impl<'a> RecipientsView<'a> {
-    /// Returns the valid recipients of a domain, if its customer has uploaded a list.
+    /// Returns the valid recipients of a domain, if its customer has uploaded a list. For the name
+    /// of a second route, returns the recipients that take it.
     pub fn list(self, domain: &str) -> Option<&'a RecipientList> {
         self.state.recipient_lists.get(domain)
     }
@@ -51,9 +52,9 @@ impl<'a> RecipientsView<'a> {
     /// Returns whether `address` needs a callout, or is decided by its domain's options or a cached
     /// answer.
     pub fn verification(self, address: &str, now: UnixTime) -> Verification {
-        let domain = domain_of(address);
-        let verify = self.state.domains.get(domain).map(|row| row.options.verify);
-        if verify != Some(Verify::Callout) || self.is_catch_all(domain, now) == Some(true) {
+        let route =
+            self.state.route_of_key(address).filter(|it| it.options.verify == Verify::Callout);
+        if route.is_none_or(|route| self.is_catch_all(&route.name, now) == Some(true)) {
             return Verification::Passes;
         }
         let positive = self.state.settings.get(callout::POSITIVE_LIFETIME);
@@ -83,7 +84,7 @@ impl<'a> RecipientsView<'a> {
         self.is_current_version(domain_of(address), answer.version).then_some(answer)
     }
 
-    /// Returns whether a domain's server accepts every recipient, or `None` if that is not known.
+    /// Returns whether a route's server accepts every recipient, or `None` if that is not known.
     pub fn is_catch_all(self, domain: &str, now: UnixTime) -> Option<bool> {
         let answer = self.state.answers.of_domain(domain)?;
         let lifetime = self.state.settings.get(callout::POSITIVE_LIFETIME);

@@ -108,7 +108,7 @@ impl State {
     /// Returns whether a permanent `reply` to RCPT, including its codes, contains a phrase that is
     /// configured to mean an unknown recipient, for the fleet or for the domain named `row`.
     pub fn is_unknown_recipient_reply(&self, row: &str, reply: &str) -> bool {
-        let own = self.domains().get(row).map(|row| &self.domains().target(row).options);
+        let own = self.domains().route(row).map(|row| &self.domains().target(row).options);
         own.is_some_and(|own| own.unknown_replies.matches(reply))
             || self.settings().get(blacklist::UNKNOWN_REPLIES).matches(reply)
     }

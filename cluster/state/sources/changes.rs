@@ -2,6 +2,7 @@
 //! budget.
 
 use super::{Author, Mark, SourceCommand, SourceRow, Sources, Tombstone};
+use crate::domains::second_route_name;
 use crate::settings::source::BUDGET_MIB;
 use crate::{CommandError, CommandResult, State};
 
@@ -67,7 +68,7 @@ fn change_row(
     change: impl FnOnce(&mut State) -> CommandResult,
 ) -> CommandResult {
     let key = row.key();
-    let (owner, list) = (row.owner(state), state.recipient_lists.shared(&key));
+    let (owner, lists) = (row.owner(state), state.recipient_lists.clone());
     let tombstone = Tombstone {
         source: state.sources.source_of(row).map(str::to_owned),
         at: state.clock,
@@ -84,7 +85,12 @@ fn change_row(
         Author::Apply(source) if owner.is_none() => state.sources.assign(row, source.as_deref()),
         Author::Apply(_) if has_changed_hands => {
             state.sources.set_tombstone(&key, Some(tombstone));
-            list.into_iter().for_each(|list| state.sources.lists.insert(&key, list));
+            for route in [&*key, &second_route_name(&key)] {
+                lists
+                    .shared(route)
+                    .into_iter()
+                    .for_each(|it| state.sources.lists.insert(route, it));
+            }
         }
         Author::Person | Author::Apply(_) => {}
     }

@@ -33,7 +33,7 @@ pub(super) use values::{Values, overhead_bytes};
 use crate::State;
 use crate::collections::{Sharded, VersionedRow};
 use crate::customers::Customer;
-use crate::domains::{Domain, Domains};
+use crate::domains::{Domain, Domains, second_route_name};
 use crate::parts::{Reader, Writer};
 use crate::recipients::{RecipientList, RecipientLists};
 use crate::table::Table;
@@ -128,13 +128,17 @@ impl Sources {
         }
     }
 
-    /// Returns the domain with this name and its recipient list, if `mxfleet apply` has recently
-    /// taken it from its customer.
-    pub fn removed_domain(&self, name: &str) -> Option<(&Domain, Option<&RecipientList>)> {
+    /// Returns the domain with this name, if `mxfleet apply` has recently taken it from its customer.
+    pub fn removed_domain(&self, name: &str) -> Option<&Domain> {
         match self.removed(&SourceRow::Domain(name.to_owned()))? {
-            Values::Domain(row) => Some((row, self.lists.get(name))),
+            Values::Domain(row) => Some(row),
             Values::Customer { .. } => None,
         }
+    }
+
+    /// Returns the recipient list that a route of such a domain had.
+    pub fn removed_list(&self, route: &str) -> Option<&RecipientList> {
+        self.lists.get(route)
     }
 
     fn tombstone(&self, row: &SourceRow) -> Option<&Tombstone> {
@@ -159,13 +163,14 @@ impl Sources {
         self.marks.put(key.into(), 0, Arc::new(mark));
     }
 
-    /// Replaces or removes the tombstone of a row, and removes the old one's recipient list.
+    /// Replaces or removes the tombstone of a row, and removes the old one's recipient lists.
     fn set_tombstone(&mut self, key: &str, tombstone: Option<Tombstone>) {
         if let Some(old) = self.tombstones.remove(key) {
             let usage = self.usage(old.value.source.as_deref());
             usage.tombstone_bytes -= old.value.bytes;
             usage.tombstones.remove_mut(&(old.value.at, old.key));
             self.lists.remove(key);
+            self.lists.remove(&second_route_name(key));
         }
         let Some(tombstone) = tombstone else { return };
         let usage = self.usage(tombstone.source.as_deref());

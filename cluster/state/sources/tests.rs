@@ -63,7 +63,7 @@ fn a_pruned_account_can_be_restored_after_a_snapshot() {
     sync(&mut before, "panel", [account("bolt"), removal("acme")].concat()).unwrap();
     let mut state = before.restored();
     assert_eq!(used(&state), used(&before));
-    let list = state.sources.removed_domain("acme.test").unwrap().1.unwrap();
+    let list = state.sources.removed_list("acme.test").unwrap();
     assert!(list.has("firstname.lastname0"));
     let restore = || vec![SourceCommand::Restore("acme".into()).into()];
     sync(&mut state, "panel", restore()).unwrap();

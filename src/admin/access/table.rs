@@ -134,10 +134,10 @@ fn domain_rule(call: &DomainCall) -> Rule {
             of(Read, name)
         }
         DomainCall::Onboarding { name, server: _, test: Some(_) } => of(Assist, name),
-        DomainCall::Recipients { name, add, remove, entries, force: _ } => {
+        DomainCall::Recipients { name, add, remove, entries, force: _, second } => {
             // Removing recipients needs more rights than adding them, because mail to an unlisted
-            // recipient is rejected permanently.
-            let may_remove = entries.is_some() || !remove.is_empty();
+            // recipient is rejected permanently. So is mail to one that is moved too early.
+            let may_remove = entries.is_some() || !remove.is_empty() || *second && !add.is_empty();
             match (may_remove, add.is_empty()) {
                 (true, _) => of(Provision, name),
                 (false, false) => of(Assist, name),
@@ -150,18 +150,23 @@ fn domain_rule(call: &DomainCall) -> Rule {
             own(Provision, [name].into_iter().chain(more).cloned().map(Domain))
         }
         DomainCall::Set(args) => set_rule(std::slice::from_ref(&args.name), args),
-        DomainCall::Add(_) | DomainCall::Remove { .. } => fleet(Provision),
+        DomainCall::Add(_) | DomainCall::Promote { .. } | DomainCall::Remove { .. } => {
+            fleet(Provision)
+        }
         DomainCall::HandOver { .. } => fleet(Admin),
     }
 }
 
-/// Of the values of its domains, a customer can set the queue lifetime and the sender rules.
+/// Of the values of its domains, a customer can set the queue lifetime, the sender rules, and who
+/// takes the second route.
 fn set_rule(names: &[String], args: &DomainArgs) -> Rule {
-    let DomainArgs { name: _, values, senders: _, list, no_recipients, observed: _ } = args;
+    let DomainArgs { name: _, values, senders: _, list, second: _, no_recipients, observed: _ } =
+        args;
     let others = DomainValues {
         queue_lifetime: None,
         allowed_senders: None,
         blocked_senders: None,
+        second_recipients: None,
         ..values.clone()
     };
     if others != DomainValues::default() || *list != RecipientFile::default() || *no_recipients {

@@ -55,8 +55,9 @@ fn rows(state: &State, table: Table, after: &str) -> Vec<DesiredRow> {
             let (mut rows, mut entries) = (Vec::new(), 0);
             for domain in state.domains().page(after, ROWS_MAX, |_| true) {
                 let values = Box::new(DomainValues::with_list(state, domain).unlike(&DEFAULTS));
-                entries +=
-                    explicit_value(&values.recipients).map_or(0, Vec::len) + domain.senders.len();
+                let lists = [&values.recipients, &values.second_recipients].map(explicit_value);
+                entries += lists.into_iter().flatten().map(Vec::len).sum::<usize>();
+                entries += domain.senders.len();
                 rows.push(DesiredRow::Domain { name: domain.name.clone(), values, lines: None });
                 if entries >= ENTRIES_MAX {
                     break;

@@ -1,7 +1,7 @@
 //! Decides which rows a source of `apply` may change, and restores the rows that it has pruned.
 //! This module does no I/O.
 
-use mxfleet_state::domains::{Claim, Domain};
+use mxfleet_state::domains::{Claim, Domain, DomainOptions, second_route_name};
 use mxfleet_state::sources::{SourceCommand, SourceRow};
 use mxfleet_state::{Command, State};
 
@@ -102,7 +102,7 @@ pub(super) fn plan_missing(state: &State, id: &str, values: &CustomerValues, mod
 /// Fills in the former values that the file lacks, if a domain returns to the owner that `apply`
 /// took it from. That includes an admin's consent to an overlap, which ends with the tombstone.
 pub(super) fn restore_values(state: &State, args: &mut DomainArgs) {
-    let Some((old, list)) = state.sources().removed_domain(&args.name) else { return };
+    let Some(old) = state.sources().removed_domain(&args.name) else { return };
     let owner = customer_of(state, &args.values).map(|id| state.customers().owner(id));
     let is_back = |row: &Domain| row.owner == old.owner;
     if owner != Some(old.owner) || state.domains().get(&args.name).is_some_and(is_back) {
@@ -112,8 +112,19 @@ pub(super) fn restore_values(state: &State, args: &mut DomainArgs) {
     if args.values.route.is_some() || args.values.alias_of.is_some() {
         (former.route, former.alias_of) = (None, None);
     }
-    if let Some(list) = list.filter(|_| args.list.entries.is_none()) {
-        former.recipients = Own::given(list.iter().map(str::to_owned).collect::<Vec<_>>());
+    let list = |route: &str| {
+        let list = state.sources().removed_list(route)?;
+        Own::given(Vec::from_iter(list.iter().map(str::to_owned)))
+    };
+    former.recipients = list(&old.name).filter(|_| args.list.entries.is_none());
+    let is_none =
+        |Own(text): &Own<String>| text.as_ref().is_none_or(|it| it == DomainOptions::DEFAULT);
+    if args.values.second_route.as_ref().is_some_and(is_none)
+        || explicit_value(&args.values.alias_of).is_some()
+    {
+        (former.second_route, former.second_tls) = (None, None);
+    } else {
+        former.second_recipients = list(&second_route_name(&old.name));
     }
     if matches!(old.claim, Claim::Override | Claim::TxtRecord) {
         former.allow_overlap = Own::given(true);

@@ -10,6 +10,7 @@ use mxfleet_fleet::peers::NodeAnswer;
 use mxfleet_service::doctor::examine;
 use mxfleet_service::health::Severity::{Degraded, Failing};
 use mxfleet_service::health::{Check, NetworkPath, Problem};
+use mxfleet_state::domains::route_label;
 use mxfleet_state::incidents::Cause;
 use mxfleet_state::operators::ExpiringToken;
 use mxfleet_state::{State, settings};
@@ -180,7 +181,8 @@ fn incident_problems(admin: &Admin, state: &State) -> Vec<Problem> {
                   all of our addresses. `mxfleet probe` compares the hosts.";
     let more = open.split_off(open.len().min(INCIDENTS_MAX)).len();
     let causes = open.iter().map(|one| {
-        format!("{} cannot deliver to {}: {}", one.failing.join(", "), one.domain, one.reply)
+        let route = route_label(&one.route.name);
+        format!("{} cannot deliver to {route}: {}", one.failing.join(", "), one.reply)
     });
     let more = (more > 0).then(|| format!("some hosts cannot deliver to {more} more domains"));
     causes.chain(more).map(|cause| Degraded.problem(Check::Delivery, cause, remedy)).collect()

@@ -42,7 +42,8 @@ pub(super) fn check_given(state: &State, old: Option<&Domain>, given: &DomainVal
     }
     let before = old.map(|old| old.options.clone()).unwrap_or_default();
     let mut options = before.clone();
-    for (name, text) in given.options() {
+    // Planning has checked the second route, which may be written with an international name.
+    for (name, text) in given.options().filter(|(name, _)| *name != "second_route") {
         options.set(name, &text)?;
     }
     let (changed, own) = (options.unlike(&before), options.non_default());
@@ -83,6 +84,9 @@ fn conflict(options: &DomainOptions) -> Option<&'static str> {
     let needs_tls = options.tls != TlsPolicy::Opportunistic || options.client_certificate;
     if skips_tls.contains(&true) && needs_tls && !options.implicit_tls {
         return Some("`tls` and `client_certificate` need STARTTLS, which `without` turns off");
+    }
+    if options.second_tls.is_some() && options.second_route.is_none() {
+        return Some("second_tls has no effect without second_route");
     }
     let (tag, reject) = options.tag_score.zip(options.reject_score)?;
     (tag.tenths() > reject.tenths()).then_some("tag_score has no effect above reject_score")

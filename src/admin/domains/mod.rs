@@ -9,6 +9,7 @@ mod parse;
 mod plan;
 mod recipients;
 mod rows;
+mod second;
 mod several;
 mod uncounted;
 mod values;
@@ -22,7 +23,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_delivery::client::Hop;
 use mxfleet_delivery::route::{FleetIdentity, RouteFailure};
 use mxfleet_state::customers::CustomerCommand;
-use mxfleet_state::domains::{Claim, Domain, DomainCommand};
+use mxfleet_state::domains::{Claim, Domain, DomainCommand, route_label, second_route_name};
 use mxfleet_state::{Command, State};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
@@ -36,6 +37,7 @@ pub(super) use self::plan::plan;
 pub use self::recipients::RecipientListRow;
 use self::rows::domain_row;
 pub use self::rows::{DomainRow, Observed, WorkaroundRow};
+pub use self::second::SecondRecipientFile;
 pub(super) use self::several::set_several;
 pub use self::uncounted::{UncountedHandler, UncountedRow};
 pub use self::values::{DEFAULTS, DomainValues};
@@ -71,7 +73,8 @@ pub enum DomainCall {
     /// Change a domain
     #[command(after_help = "Examples:\n  \
         mxfleet domain set acme.test --recipients users.txt\n  \
-        mxfleet domain set acme.test --verify callout")]
+        mxfleet domain set acme.test --verify callout\n  \
+        mxfleet domain set acme.test --second-route new.acme.test:25 --second-recipients moved.txt")]
     Set(Box<DomainArgs>),
     /// Schedule maintenance of the servers of domains: their mail stays queued, and no alerts are sent
     #[command(after_help = "Examples:\n  \
@@ -98,10 +101,11 @@ pub enum DomainCall {
         #[serde(default)]
         over: bool,
     },
-    /// Show the valid recipients of a domain, or add and remove some
+    /// Show the valid recipients of a domain or those on its second route, or add and remove some
     #[command(after_help = "Examples:\n  \
         mxfleet domain recipients acme.test\n  \
-        mxfleet domain recipients acme.test --add jane --add 'sales-*' --remove bob\n\n\
+        mxfleet domain recipients acme.test --add jane --add 'sales-*' --remove bob\n  \
+        mxfleet domain recipients acme.test --second --add jane\n\n\
         `mxfleet domain set NAME --recipients FILE` replaces the whole list.")]
     Recipients {
         /// The domain
@@ -119,6 +123,19 @@ pub enum DomainCall {
         entries: Option<Vec<String>>,
         /// Accept `entries` that drop more than 10% of the old list, or a pattern in use.
         #[arg(skip)]
+        #[serde(default)]
+        force: bool,
+        /// The list of the second route instead: --add moves a mailbox there, and --remove back
+        #[arg(long)]
+        #[serde(default)]
+        second: bool,
+    },
+    /// Make the second route of a domain its only one, when all mailboxes have moved
+    Promote {
+        /// The domain
+        name: String,
+        /// Do it although recipients that have received mail lately are not on the second route
+        #[arg(long)]
         #[serde(default)]
         force: bool,
     },
@@ -163,6 +180,16 @@ pub enum DomainCall {
     },
 }
 
+impl DomainCall {
+    /// Returns the call that moves mailboxes of a domain to its second route, or back to the first.
+    pub fn move_mailboxes(domain: &str, mailboxes: Vec<String>, to_second: bool) -> Self {
+        let (add, remove) =
+            if to_second { (mailboxes, Vec::new()) } else { (Vec::new(), mailboxes) };
+        let name = domain.to_owned();
+        Self::Recipients { name, add, remove, entries: None, force: false, second: true }
+    }
+}
+
 /// Which domains are listed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
 pub struct DomainFilter {
@@ -195,6 +222,10 @@ pub struct DomainArgs {
     #[command(flatten)]
     #[serde(flatten)]
     pub list: RecipientFile,
+    /// A new list of the recipients that take the second route.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub second: SecondRecipientFile,
     /// Remove the recipient list, so that mail to any recipient is accepted again
     #[arg(long, conflicts_with = "recipients", help_heading = "Recipients")]
     #[serde(default)]
@@ -269,22 +300,29 @@ Maintenance { name, more, starts_at, ends_at, over } => Changed = {
     let names = [name].iter().chain(&more).map(|name| domain_name(name)).collect::<Answer<_>>()?;
     incidents::set_maintenance(admin, names, starts_at, ends_at, over, options).await?
 };
-Recipients { name, add, remove, entries: None, .. } if add.is_empty() && remove.is_empty() =>
-    Vec<String> = recipients::listed(&admin.view(), &domain_name(&name)?)?;
-Recipients { name, add, remove, entries: None, .. } => Changed = {
-    let domain = domain_name(&name)?;
-    recipients::listed(&admin.view(), &domain)?;
-    admin.change(recipients::change(domain, &add, &remove)?, options).await?
+Recipients { name, add, remove, entries: None, second, .. } if add.is_empty() && remove.is_empty() =>
+    Vec<String> = recipients::listed(&admin.view(), &domain_name(&name)?, second)?;
+Recipients { name, add, remove, entries: None, second, .. } => Changed = {
+    let list = (domain_name(&name)?, second);
+    admin.change(recipients::change(&*admin.current_state().await?, list, &add, &remove)?, options).await?
 };
-Recipients { name, add, remove, entries: entries @ Some(_), force } => Changed = {
+Recipients { name, add, remove, entries: entries @ Some(_), force, second } => Changed = {
     if !add.is_empty() || !remove.is_empty() {
         return Err(ApiError::invalid(
             "nothing was changed: `entries` replaces the whole list; send `add` and `remove` \
              without it",
         ));
     }
-    let list = RecipientFile { entries, force, ..RecipientFile::default() };
-    set(admin, DomainArgs { name, list, ..DomainArgs::default() }, options).await?
+    let mut args = DomainArgs { name, ..DomainArgs::default() };
+    match second {
+        true => args.second.second_entries = entries,
+        false => args.list = RecipientFile { entries, force, ..RecipientFile::default() },
+    }
+    set(admin, args, options).await?
+};
+Promote { name, force } => Changed = {
+    let (name, state) = (domain_name(&name)?, admin.current_state().await?);
+    admin.change(second::promotion(&state, &name, force, admin.now().time())?, options).await?
 };
 Onboarding { name, server, test } => OnboardingRow =
     onboarding::answer(admin, &name, server.as_deref(), test.as_deref(), options).await?;
@@ -368,6 +406,9 @@ async fn with_warnings(admin: &Admin, name: &str, args: &DomainArgs, changed: Ch
     if changed.changed > 0 && args.values.route.is_some() {
         changed = changed.warn(route_warning(admin, name).await);
     }
+    if changed.changed > 0 && explicit_value(&args.values.second_route).is_some() {
+        changed = changed.warn(route_warning(admin, &second_route_name(name)).await);
+    }
     match state.domains().get(name).filter(|_| args.values.mta_sts.is_some() && changed.changed > 0)
     {
         Some(row) => changed.warn(admin.mta_sts.warnings(admin.probes.local(), &state, row).await),
@@ -390,7 +431,7 @@ async fn route_warning(admin: &Admin, name: &str) -> Option<String> {
     let is_unknown =
         |it: &RouteFailure| matches!(it, RouteFailure::Dns(_) | RouteFailure::NoSubdomain(_));
     let failure = failures.first().filter(|_| !failures.iter().any(is_unknown))?;
-    Some(format!("mail to {name} cannot be delivered yet: {failure}"))
+    Some(format!("mail to {} cannot be delivered yet: {failure}", route_label(name)))
 }
 
 async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
@@ -415,7 +456,10 @@ async fn show(admin: &Admin, name: &str) -> Answer<DomainRow> {
 async fn workarounds(admin: &Admin, domain: &str) -> Vec<WorkaroundRow> {
     let destination = Destination::for_domain(&admin.view(), domain);
     // If the route cannot be resolved, there are no workarounds to show.
-    let hops = admin.router.hops(&destination).await.unwrap_or_default();
+    let mut hops = admin.router.hops(&destination).await.unwrap_or_default();
+    if admin.view().domains().route(&second_route_name(domain)).is_some() {
+        hops.extend(admin.router.hops(&destination.on_second_route()).await.unwrap_or_default());
+    }
     admin.client.health().load_workarounds().await;
     let row = |hop: &Hop| {
         let (known, left) = admin.client.learned_workarounds(hop)?;

@@ -109,9 +109,16 @@ pub(super) fn deleted_values_warning(
 ) -> Option<String> {
     let new = after.domains().get(&old.name).filter(|new| new.owner != old.owner)?;
     let [had_list, has_list] = [before, after].map(|at| at.recipients().list(&old.name).is_some());
-    ((had_list && !has_list) || new.senders.len() < old.senders.len()).then(|| {
-        format!("the recipient list and sender rules of customer {} were deleted", old.customer)
-    })
+    let has_lost_route = old.options.second_route.is_some() && new.options.second_route.is_none();
+    let route = if has_lost_route { "second route, " } else { "" };
+    (has_lost_route || (had_list && !has_list) || new.senders.len() < old.senders.len()).then(
+        || {
+            format!(
+                "the {route}recipient list and sender rules of customer {} were deleted",
+                old.customer
+            )
+        },
+    )
 }
 
 /// Returns a warning if the domain `name` had no earlier owner, because the operator probably means

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mxfleet_delivery::route::FleetIdentity;
-use mxfleet_state::domains::{Claim, Domain, DomainChange, DomainCommand};
+use mxfleet_state::domains::{Claim, Domain, DomainChange, DomainCommand, DomainOptions};
 use mxfleet_state::recipients::RecipientsCommand;
 use mxfleet_state::senders::{SenderRule, pattern_to_change, sender_pattern};
 use mxfleet_state::settings::Phrases;
@@ -15,7 +15,7 @@ use super::super::protocol::ApiError;
 use super::super::steps::{FieldError, Plan, Step, WHOLE_ROW};
 use super::super::{Answer, domain_name};
 use super::effect;
-use super::{DomainArgs, DomainValues, no_such_domain, parse, recipients};
+use super::{DomainArgs, DomainValues, no_such_domain, parse, recipients, second};
 
 /// A domain that receives its new values one at a time, so that all invalid values are reported
 /// together.
@@ -43,15 +43,19 @@ pub(in super::super) fn plan(
         let id = id.ok_or_else(|| ApiError::invalid("a domain needs a customer"))?;
         let customer = &state.customers().require(id)?.id;
         if domain.customer != *customer {
-            // These are the words of the former customer's server.
+            // These are the words and the second server of the former customer.
             domain.options.unknown_replies = Phrases::default();
+            (domain.options.second_route, domain.options.second_tls) = (None, None);
         }
         domain.transfer(customer, claim);
         Ok(())
     });
     draft.set_route(us, old, values);
     for (name, text) in values.options() {
-        draft.change(name, |domain| Ok(domain.options.set(name, &text)?));
+        draft.change(name, |domain| match name {
+            "second_route" => set_second_route(us, domain, &text),
+            _ => Ok(domain.options.set(name, &text)?),
+        });
     }
     draft.set_senders(args);
     let DomainBuilder { domain, mut faults } = draft;
@@ -60,6 +64,11 @@ pub(in super::super) fn plan(
     let list =
         recipient_list_step(state, is_new_period, &domain, args, now).unwrap_or_else(|error| {
             faults.push(FieldError::new("recipients", error));
+            None
+        });
+    let second_list =
+        second::list_step(state, is_new_period, &domain, args).unwrap_or_else(|error| {
+            faults.push(FieldError::new(second::FIELD, error));
             None
         });
     if !faults.is_empty() {
@@ -81,7 +90,12 @@ pub(in super::super) fn plan(
             Step::if_needed(state, WHOLE_ROW, DomainCommand::Set { name: domain.name, change })
         }
     };
-    Ok(row.map(|step| step.with_suspect_field(suspect)).into_iter().chain(list).collect())
+    Ok(row
+        .map(|step| step.with_suspect_field(suspect))
+        .into_iter()
+        .chain(list)
+        .chain(second_list)
+        .collect())
 }
 
 impl DomainBuilder {
@@ -193,6 +207,17 @@ impl DomainBuilder {
     }
 }
 
+/// Sets or removes the second route. As with the first, an unchanged one is not validated again.
+fn set_second_route(us: FleetIdentity<'_>, domain: &mut Domain, text: &str) -> Answer<()> {
+    let options = &mut domain.options;
+    if text == DomainOptions::DEFAULT {
+        (options.second_route, options.second_tls) = (None, None);
+    } else if options.second_route.as_ref().is_none_or(|old| old.to_string() != text) {
+        options.second_route = Some(parse::route(us, text)?);
+    }
+    Ok(())
+}
+
 fn set_rules(domain: &mut Domain, senders: &[String], rule: Option<SenderRule>) -> Answer<()> {
     for sender in senders {
         let pattern = pattern_to_change(sender, rule, &domain.senders)
@@ -241,5 +266,11 @@ fn recipient_list_step(
         return Ok(None);
     }
     args.list.check((!is_new_period).then_some(state), domain, &entries, now)?;
-    Ok(Some(Step::replace_recipient_list(row, entries, warning)))
+    Ok(Some(Step::replace_recipient_list(
+        "recipients",
+        row,
+        domain.clone(),
+        entries,
+        Vec::from_iter(warning),
+    )))
 }

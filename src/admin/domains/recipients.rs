@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::super::protocol::ApiError;
-use super::{RecipientFile, no_such_domain};
+use super::{RecipientFile, no_such_domain, second};
 
 /// The size of a recipient list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -78,8 +78,16 @@ pub(super) fn parse_exact(domain: &str, entries: &[String]) -> Result<Vec<String
     }
 }
 
-/// Returns the entries of a domain's recipient list.
-pub(super) fn listed(state: &State, domain: &str) -> Result<Vec<String>, ApiError> {
+/// Returns the entries of a domain's recipient list, or of the list of its second route.
+pub(super) fn listed(
+    state: &State,
+    domain: &str,
+    is_second: bool,
+) -> Result<Vec<String>, ApiError> {
+    if is_second {
+        let list = state.recipients().list(&second::route_name(state, domain)?);
+        return Ok(list.iter().flat_map(|list| list.iter()).map(str::to_owned).collect());
+    }
     match (state.recipients().list(domain), state.domains().get(domain)) {
         (Some(list), _) => Ok(list.iter().map(str::to_owned).collect()),
         (None, Some(_)) => Err(ApiError::not_found(format!(
@@ -94,7 +102,8 @@ pub(super) fn listed(state: &State, domain: &str) -> Result<Vec<String>, ApiErro
 /// Builds the command that adds and removes single recipients. Concurrent commands do not overwrite
 /// each other's changes.
 pub(super) fn change(
-    domain: String,
+    state: &State,
+    (domain, is_second): (String, bool),
     add: &[String],
     remove: &[String],
 ) -> Result<RecipientsCommand, ApiError> {
@@ -109,6 +118,10 @@ pub(super) fn change(
         entries.collect::<Result<_, _>>().map_err(ApiError::invalid)
     };
     let (add, remove) = (entries(add)?, entries(remove)?);
+    let domain = match is_second {
+        true => second::route_name(state, &domain)?,
+        false => listed(state, &domain, false).map(|_| domain)?,
+    };
     Ok(RecipientsCommand::Change { domain, add, remove })
 }
 

@@ -2,7 +2,7 @@
 
 use mxfleet_service::mx::mta_sts::MtaStsRow;
 use mxfleet_state::State;
-use mxfleet_state::domains::Domain;
+use mxfleet_state::domains::{Domain, second_route_name};
 use mxfleet_state::incidents::MaintenanceWindow;
 use mxfleet_state::sources::SourceRow;
 use mxfleet_util::AgreedTime;
@@ -34,6 +34,8 @@ pub struct Observed {
     pub source: Option<String>,
     /// The size of the domain's recipient list, if it has one. Read-only.
     pub recipient_list: Option<RecipientListRow>,
+    /// The size of the list of the second route, if it has one. Read-only.
+    pub second_recipient_list: Option<RecipientListRow>,
     /// The workarounds that this host uses for the domain's servers. Read-only, and not in lists.
     pub workarounds: Vec<WorkaroundRow>,
     /// The most frequent rejection of the domain's recipients that does not count toward the
@@ -44,8 +46,10 @@ pub struct Observed {
     /// The state of the domain's MTA-STS policy, unless its mode is `off`. Read-only, and not in
     /// lists.
     pub mta_sts_check: Option<MtaStsRow>,
-    /// The open incident of the domain's servers, if any. Read-only.
+    /// The open incident of the servers of the first route, if any. Read-only.
     pub incident: Option<IncidentRow>,
+    /// The open incident of the servers of the second route, if any. Read-only.
+    pub second_incident: Option<IncidentRow>,
     /// The current or next maintenance of the domain's servers. Read-only.
     pub maintenance: Option<MaintenanceWindow>,
     /// The Raft log index of the last change to the domain. Read-only.
@@ -80,10 +84,12 @@ pub(super) fn list(
 }
 
 pub(super) fn domain_row(state: &State, domain: &Domain, now: AgreedTime) -> DomainRow {
-    let name = &domain.name;
+    let (name, second) = (&domain.name, &second_route_name(&domain.name));
     let observed = Observed {
         source: state.sources().source_of(&SourceRow::Domain(name.clone())).map(str::to_owned),
         recipient_list: state.recipients().list(name).map(recipients::row),
+        second_recipient_list: state.recipients().list(second).map(recipients::row),
+        second_incident: state.incidents().of_domain(second, now).as_ref().map(IncidentRow::new),
         workarounds: Vec::new(),
         uncounted_rejection: None,
         ownership: None,

@@ -7,6 +7,7 @@ use mxfleet_cluster::Topic;
 use mxfleet_delivery::health::Wording;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::peers::{NodeAnswer, QueryHandler};
+use mxfleet_state::domains::second_route_name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -39,8 +40,9 @@ impl QueryHandler for UncountedHandler {
     type Answer = Vec<Wording>;
 
     async fn answer(&self, domain: String) -> Result<Vec<Wording>, String> {
-        let domain = self.0.state().domains().period(&domain);
-        Ok(domain.map(|it| self.0.health().uncounted_rejections(&it)).unwrap_or_default())
+        let (state, routes) = (self.0.state(), [second_route_name(&domain), domain]);
+        let periods = routes.iter().filter_map(|name| state.domains().period(name));
+        Ok(periods.flat_map(|it| self.0.health().uncounted_rejections(&it)).collect())
     }
 }
 

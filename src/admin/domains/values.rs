@@ -95,6 +95,10 @@ values! {
     /// accepted. Lists of domains leave it out
     #[arg(skip)]
     recipients: Vec<String>,
+    /// All recipients that take the second route: local parts and patterns. Lists of domains leave
+    /// it out
+    #[arg(skip)]
+    second_recipients: Vec<String>,
 }}}
 
 mxfleet_state::domain_options!(with_options);
@@ -111,16 +115,21 @@ pub static DEFAULTS: LazyLock<DomainValues> = LazyLock::new(|| DomainValues {
 });
 
 impl DomainValues {
-    /// Returns all values of a domain, including its recipient list and `allow_overlap`.
+    /// Returns all values of a domain, including its recipient lists and `allow_overlap`.
     pub(in super::super) fn with_list(state: &State, domain: &Domain) -> Self {
         let list = state.recipients().list(&domain.name);
         let entries = list.map(|list| list.iter().map(str::to_owned).collect());
         let allow_overlap =
             Own::given(state.domains().overlap(&domain.name, domain.owner).is_some());
-        Self { allow_overlap, recipients: Own::given(entries), ..Self::of(domain) }
+        let second = state.domains().own_routes(domain).nth(1).map(|route| {
+            let list = state.recipients().list(&route.name);
+            Vec::from_iter(list.iter().flat_map(|list| list.iter()).map(str::to_owned))
+        });
+        let (recipients, second_recipients) = (Own::given(entries), Own::given(second));
+        Self { allow_overlap, recipients, second_recipients, ..Self::of(domain) }
     }
 
-    /// Returns the values stored in a domain's own row, which excludes the recipient list. Of an
+    /// Returns the values stored in a domain's own row, which excludes the recipient lists. Of an
     /// alias, only the values that have an effect are returned.
     pub fn of(domain: &Domain) -> Self {
         let mut alias = Domain::new(&domain.name, &domain.customer, domain.route.clone());

@@ -164,7 +164,7 @@ impl Sources {
         METRICS.customer_server_problem_seconds.reset();
         for incident in incidents.iter().take(INCIDENT_SERIES_MAX) {
             let (kind, cause) = (incident.kind.as_str(), incident.cause.as_str());
-            let labels = &[incident.customer, incident.domain, kind, cause];
+            let labels = &[incident.customer, &incident.route.name, kind, cause];
             let seconds = (now.time() - incident.since).as_secs();
             let gauge = METRICS.customer_server_problem_seconds.with_label_values(labels);
             gauge.set(to_i64(seconds));

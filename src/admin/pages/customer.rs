@@ -9,6 +9,7 @@ use mxfleet_state::domains::Domain;
 use mxfleet_state::incidents::{Incident, MaintenanceWindow, Outage};
 use mxfleet_state::migrations::{Migration, MigrationStep, MxChangeNeed};
 use mxfleet_state::mta_sts::MtaStsWait;
+use mxfleet_state::recipients::RecipientList;
 use mxfleet_state::{OwnerId, State};
 use mxfleet_util::{AgreedTime, UnixTime};
 
@@ -57,9 +58,14 @@ impl CustomerView {
         self.state().row_of(name).filter(|row| row.customer == self.customer.id)
     }
 
-    /// Returns the open incident of the domain's server.
-    pub fn incident(&self, domain: &Domain) -> Option<Incident<'_>> {
-        self.state().incidents().of_domain(domain.target_name(), self.now)
+    /// Returns the open incidents of the domain's servers.
+    pub fn incidents(&self, domain: &Domain) -> Vec<Incident<'_>> {
+        self.state().incidents().of_routes(domain, self.now)
+    }
+
+    /// Returns the recipients that take the domain's second route, if any ever have.
+    pub fn second_list(&self, domain: &Domain) -> Option<&RecipientList> {
+        self.state().recipients().list(&self.state().domains().second_route(domain)?.name)
     }
 
     /// Returns the current or next maintenance of the domain's server.
@@ -67,9 +73,9 @@ impl CustomerView {
         self.state().incidents().maintenance(domain.target_name())
     }
 
-    /// Returns the outages of the domain's server, newest first.
-    pub fn outages(&self, domain: &Domain) -> Vec<&Outage> {
-        self.state().outages().of_domain(domain.target_name()).collect()
+    /// Returns the outages of the domain's servers with their routes, newest first.
+    pub fn outages<'a>(&'a self, domain: &'a Domain) -> Vec<(&'a Domain, &'a Outage)> {
+        self.state().outages().of_routes(domain)
     }
 
     /// Returns how long mail for `domain` is queued, or mail for a domain without its own lifetime.

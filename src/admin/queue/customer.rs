@@ -139,9 +139,10 @@ impl CustomerMailHandler {
         if query.deliver {
             let actor = format!("customer {customer}");
             let mut summary = MailSummary::default();
-            for (name, _) in domains {
-                let one =
-                    self.queue.retry_destination(&Destination::for_domain(&state, name), &actor);
+            let rows = domains.iter().filter_map(|(name, _)| state.domains().get(name));
+            for route in rows.flat_map(|row| state.domains().own_routes(row)) {
+                let to = Destination::for_domain(&state, &route.name);
+                let one = self.queue.retry_destination(&to, &actor);
                 summary.messages += one.due;
                 summary.held += one.held;
                 summary.in_maintenance += one.in_maintenance;

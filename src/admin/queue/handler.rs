@@ -8,6 +8,7 @@ use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::copies::Copies;
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 use mxfleet_inbound::connection::Retry;
+use mxfleet_state::domains::second_route_name;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
@@ -126,7 +127,11 @@ impl QueryHandler for QueueHandler {
         let (call, actor, is_here) = match query {
             QueueQuery::Call { call, actor, at } => (call, actor, at == self.host),
             QueueQuery::Etrn { domain, client } => {
-                queue.retry_for_client(&domain, &format!("ETRN from {client}"));
+                let (by, second) = (format!("ETRN from {client}"), second_route_name(&domain));
+                queue.retry_for_client(&domain, &by);
+                if queue.state().domains().route(&second).is_some() {
+                    queue.retry_for_client(&second, &by);
+                }
                 return Ok(QueueAnswer::Value {
                     value: RawValue::NULL.to_owned(),
                     is_cut: false,

@@ -323,6 +323,7 @@ pub(super) fn parse_destination(text: &str) -> Result<Destination, ApiError> {
         Destination::Generated(domain, owner) => {
             Destination::Generated(domain_name(&domain)?.into(), owner)
         }
+        Destination::Second(first) => parse_destination(&first.to_string())?.on_second_route(),
         other @ Destination::Subdomain(..) => other,
     })
 }

@@ -6,6 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, DsnKind, FailureKind, Stage};
+use mxfleet_base::telemetry::delivery_log::Encryption;
 use mxfleet_reports::trace::{MessageHistory, Notification, PastAttempt, TraceStatus};
 use mxfleet_util::duration::round_duration;
 
@@ -185,13 +186,14 @@ fn describe_attempt(host: &str, attempt: &PastAttempt) -> Event {
     let reply = format!("{reply}{}", failure.map_or("", in_reply_to));
     let server = server.as_deref();
     let host = if *count == 0 { "another host" } else { host };
-    let at = server.map_or(String::new(), |server| format!(" at {server}"));
+    let how = attempt.encryption.as_ref().map(describe_encryption).unwrap_or_default();
+    let at = server.map_or(String::new(), |server| format!(" at {server}{how}"));
     let times = Occurrences { first_us: *first_us, last_us: *last_us, count: (*count).max(1) };
     let event = |what| Event { outcome: Some(*status), times: Some(times), what, reply: None };
     let what = match status {
         TraceStatus::Delivered => {
             let own = if *count == 0 { "the next server" } else { "this fleet" };
-            format!("{host} delivered it to {}, which replied", server.unwrap_or(own))
+            format!("{host} delivered it to {}{how}, which replied", server.unwrap_or(own))
         }
         // An entry without a server is a takeover, a mark as a possible duplicate, or a failed
         // lookup.
@@ -207,6 +209,17 @@ fn describe_attempt(host: &str, attempt: &PastAttempt) -> Event {
         TraceStatus::Rejected | TraceStatus::Unknown => "it was rejected".to_owned(),
     };
     Event { reply: Some(reply), ..event(what) }
+}
+
+/// Returns a suffix for the name of a server that says how the connection to it was encrypted.
+fn describe_encryption(encryption: &Encryption) -> String {
+    match (&encryption.tls, &encryption.verified_as) {
+        (None, _) => " (without encryption)".to_owned(),
+        (Some(version), None) => format!(" (encrypted with {version}, certificate not verified)"),
+        (Some(version), Some(name)) => {
+            format!(" (encrypted with {version}, certificate verified for {name})")
+        }
+    }
 }
 
 /// Returns a suffix that names the SMTP command to which the server replied. The suffix is empty
@@ -280,6 +293,7 @@ mod tests {
             reply: reply.to_owned(),
             possible_duplicate: None,
             failure: None,
+            encryption: None,
         }
     }
 

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mxfleet_state::OwnerId;
-use mxfleet_util::UnixTime;
+use mxfleet_util::{Added, UnixTime};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -116,6 +116,15 @@ impl Delays {
     }
 }
 
+/// How the connection to a server was encrypted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Encryption {
+    /// The TLS version, such as `TLSv1.3`; `null` without encryption.
+    pub tls: Option<String>,
+    /// The name for which the server's certificate was verified; `null` if it was not verified.
+    pub verified_as: Option<String>,
+}
+
 /// The log entry for one delivery attempt to one recipient.
 #[derive(Debug, Clone, Copy)]
 pub struct Attempt<'a> {
@@ -126,6 +135,8 @@ pub struct Attempt<'a> {
     pub recipient: u32,
     /// The next hop as `host[ip]:port`, or `None` if no server was reached.
     pub relay: Option<&'a str>,
+    /// How the connection was encrypted; empty if no server has answered for the recipient.
+    pub encryption: Added<19, &'a Encryption>,
     pub delays: Delays,
     /// The enhanced status code (RFC 3463) of the result.
     pub dsn: Enhanced,
@@ -300,6 +311,7 @@ impl DeliveryLog {
                 envelope: acceptance.envelope,
                 recipient,
                 relay: None,
+                encryption: Added::default(),
                 delays: Delays::default(),
                 dsn: Enhanced(4, 0, 0),
                 status: Status::Deferred,

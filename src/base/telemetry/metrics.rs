@@ -160,7 +160,7 @@ declare! {
     customer_server_problem_seconds: gauges(&["customer", "domain", "problem", "cause"]),
         "How long a customer's server has had an incident, by problem (down, rejects_relay, \
          rejects_recipients, slow, loop, incompatible, certificate, forbidden) and cause (server, path, host). \
-         Only the longest are listed. The same on every node";
+         The domain of a second route is second:DOMAIN. Only the longest are listed. The same on every node";
     incidents: gauge(), "Domains whose server has an incident. The same on every node";
     dsns_total: counters(&["kind", "outcome", "reason"]),
         "Delivery status notifications to senders, one for each recipient, by kind (failed, \

@@ -118,8 +118,8 @@ pub(super) fn explanation(cause: &str) -> (&'static str, &'static str) {
         ),
         CAUSE_ROUTE => (
             "the next hop differs",
-            "Correct the domain's route, unless you have changed it on purpose. The fleet has no \
-             routes for single addresses, and delivers only with SMTP.",
+            "Correct the domain's route, unless you have changed it on purpose. Single addresses \
+             can take one second route. The fleet delivers only with SMTP.",
         ),
         CAUSE_UNUSABLE_ROUTE => (
             "the mail would wait, because this host cannot use the server",

@@ -149,6 +149,11 @@ fn is_alias(row: &DesiredRow) -> bool {
 
 fn list_entry_count(row: &DesiredRow) -> usize {
     let DesiredRow::Domain { values, lines, .. } = row else { return 0 };
-    let lists = [&values.recipients, &values.allowed_senders, &values.blocked_senders];
+    let lists = [
+        &values.recipients,
+        &values.second_recipients,
+        &values.allowed_senders,
+        &values.blocked_senders,
+    ];
     lists.into_iter().filter_map(explicit_value).chain(lines).map(Vec::len).sum()
 }

@@ -24,6 +24,8 @@ pub(super) type ImportedDomains = BTreeMap<String, ImportedDomain>;
 pub(super) struct ImportedDomain {
     pub(super) hop: Hop,
     pub(super) recipients: Recipients,
+    /// The second route, and the local parts that take it.
+    pub(super) second: Option<(Hop, BTreeSet<String>)>,
 }
 
 /// The parts of a Postfix configuration that decide about the mail of a domain.
@@ -80,11 +82,15 @@ impl<'a> Site<'a> {
         Ok(rows)
     }
 
+    /// Returns the tables that have been read, for further conversions.
+    pub(super) fn into_tables(self) -> Tables<'a> {
+        self.tables
+    }
+
     /// Returns the domains that occur in any list or table, each after its parents.
     fn named_domains(&mut self, notes: &mut Notes) -> anyhow::Result<Vec<String>> {
         let mut keys: Vec<String> = self.recipients.domains.iter().cloned().collect();
-        let transport_maps = split_list(self.config.get("transport_maps"));
-        let mut tables = transport_maps.clone();
+        let mut tables = split_list(self.config.get("transport_maps"));
         let lists = self.other_classes.iter().map(|(_, list)| list).chain([&self.relay_domains]);
         for (_, item) in lists.flat_map(|list| &list.0) {
             match item {
@@ -99,13 +105,7 @@ impl<'a> Site<'a> {
                 notes.add(cause, &short_name(table));
                 continue;
             };
-            for key in entries.keys() {
-                if !key.contains('@') {
-                    keys.push(key.clone());
-                } else if transport_maps.contains(&table) {
-                    notes.add("the transport of a single address is left out", key);
-                }
-            }
+            keys.extend(entries.keys().filter(|key| !key.contains('@')).cloned());
         }
         keys.extend(self.domains_with_tls_policy()?);
         let domains = keys.iter().map(|key| key.trim_start_matches('.').to_owned());
@@ -160,7 +160,7 @@ impl<'a> Site<'a> {
         let Some(hop) = hop::convert(self.config, &mut self.tables, name, notes)? else {
             return Ok(None);
         };
-        Ok(Some(ImportedDomain { hop, recipients: self.recipients.of(&fleet_name) }))
+        Ok(Some(ImportedDomain { hop, recipients: self.recipients.of(&fleet_name), second: None }))
     }
 }
 
@@ -175,7 +175,8 @@ fn add(rows: &mut ImportedDomains, name: &str, row: Option<ImportedDomain>, note
     let Some(row) = row else {
         // The wildcard above this name must not take its mail, so a row rejects all recipients.
         if let Some(cover) = cover.filter(|cover| cover.recipients != nobody) {
-            let rejecting = ImportedDomain { hop: cover.hop.clone(), recipients: nobody };
+            let rejecting =
+                ImportedDomain { hop: cover.hop.clone(), recipients: nobody, second: None };
             rows.entry(name).or_insert(rejecting);
         }
         return;

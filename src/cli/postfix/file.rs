@@ -74,7 +74,7 @@ impl Conversion {
     }
 
     fn values(&self, name: &str, row: &ImportedDomain) -> Vec<(&'static str, Value)> {
-        let ImportedDomain { hop, recipients } = row;
+        let ImportedDomain { hop, recipients, second } = row;
         let tls = (hop.tls != TlsPolicy::Opportunistic).then(|| hop.tls.to_string());
         let recipients = match recipients {
             Recipients::Listed(list) => json!(list),
@@ -90,6 +90,9 @@ impl Conversion {
             ("implicit_tls", json!(hop.has_implicit_tls.then_some(true))),
             ("client_certificate", json!(hop.has_client_certificate.then_some(true))),
             ("recipients", recipients),
+            ("second_route", json!(second.as_ref().map(|(hop, _)| hop.route.to_string()))),
+            ("second_tls", json!(second.as_ref().map(|(hop, _)| hop.tls.to_string()))),
+            ("second_recipients", json!(second.as_ref().map(|(_, list)| list))),
         ]
     }
 }

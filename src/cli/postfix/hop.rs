@@ -31,26 +31,59 @@ pub(super) fn convert(
     notes: &mut Notes,
 ) -> anyhow::Result<Option<Hop>> {
     let domain = name.replacen('*', ANY_SUBDOMAIN, 1);
-    let (transport, next_hops) = select_transport(config, tables, &domain)?;
+    match hop(config, tables, (ANY_SUBDOMAIN, &domain), notes)? {
+        Ok(hop) => return Ok(Some(hop)),
+        Err(Obstacle::Transport(transport)) => {
+            notes
+                .add(&format!("a relay domain is left out, because {transport} is not SMTP"), name);
+        }
+        Err(Obstacle::NextHops(next_hops)) => {
+            let cause = "a relay domain is left out, because no route can express its next hops";
+            notes.add(cause, &format!("{name} ({next_hops})"));
+        }
+    }
+    Ok(None)
+}
+
+/// Converts the transport of one address in a relay domain, if the fleet can express it.
+pub(super) fn convert_address(
+    config: &Config,
+    tables: &mut Tables<'_>,
+    address: &str,
+    notes: &mut Notes,
+) -> anyhow::Result<Option<Hop>> {
+    let Some(parts) = address.rsplit_once('@') else { return Ok(None) };
+    Ok(hop(config, tables, parts, notes)?.ok())
+}
+
+/// What keeps a transport from becoming a route.
+enum Obstacle {
+    /// The transport with this name is not SMTP.
+    Transport(String),
+    NextHops(String),
+}
+
+fn hop(
+    config: &Config,
+    tables: &mut Tables<'_>,
+    (local, domain): (&str, &str),
+    notes: &mut Notes,
+) -> anyhow::Result<Result<Hop, Obstacle>> {
+    let (transport, next_hops) = select_transport(config, tables, local, domain)?;
     let service = config.transport(&transport);
     let is_smtp = match service {
         Some(service) => service.program == "smtp",
         None => config.services.is_none() && ["smtp", "relay"].contains(&transport.as_str()),
     };
     if !is_smtp {
-        notes.add(&format!("a relay domain is left out, because {transport} is not SMTP"), name);
-        return Ok(None);
+        return Ok(Err(Obstacle::Transport(transport)));
     }
     let parsed =
         split_list(&next_hops).into_iter().map(|text| next_hop::parse(config, service, text));
     let parsed = parsed.collect::<Option<Vec<_>>>().unwrap_or_default();
-    let Some(route) = route(&parsed, &domain) else {
-        let cause = "a relay domain is left out, because no route can express its next hops";
-        notes.add(cause, &format!("{name} ({next_hops})"));
-        return Ok(None);
-    };
+    let Some(route) = route(&parsed, domain) else { return Ok(Err(Obstacle::NextHops(next_hops))) };
     let get = |name| config.get_for_service(service, name);
-    Ok(Some(Hop {
+    Ok(Ok(Hop {
         route,
         tls: tls::policy(config, tables, service, &parsed, notes)?,
         has_implicit_tls: is_yes(get("smtp_tls_wrappermode")),
@@ -58,13 +91,14 @@ pub(super) fn convert(
     }))
 }
 
-/// Returns the name of the transport and the next hops of a relay domain; see transport(5).
+/// Returns the name of the transport and the next hops of an address; see transport(5).
 fn select_transport(
     config: &Config,
     tables: &mut Tables<'_>,
+    local: &str,
     domain: &str,
 ) -> anyhow::Result<(String, String)> {
-    let (maps, address) = (config.get("transport_maps"), format!("{ANY_SUBDOMAIN}@{domain}"));
+    let (maps, address) = (config.get("transport_maps"), format!("{local}@{domain}"));
     let mut keys = vec![address.as_str()];
     keys.extend(domain_keys(domain, config.matches_subdomains("transport_maps")));
     let entry = match tables.find(maps, &keys)? {

@@ -19,6 +19,7 @@ mod notes;
 mod parameters;
 mod programs;
 mod recipients;
+mod second;
 mod tables;
 mod tls;
 
@@ -87,7 +88,9 @@ fn convert(folder: &Path, billing: &CustomerFile) -> anyhow::Result<Conversion> 
     std::fs::File::open(&main).with_context(|| format!("cannot read {}", main.display()))?;
     let programs = Programs { folder: std::path::absolute(folder)? };
     let (config, mut notes) = (Config::read(&programs)?, Notes::default());
-    let rows = Site::read(&config, Tables::new(&programs), &mut notes)?.rows(&mut notes)?;
+    let mut site = Site::read(&config, Tables::new(&programs), &mut notes)?;
+    let mut rows = site.rows(&mut notes)?;
+    second::convert(&config, &mut site.into_tables(), &mut rows, &mut notes)?;
     Ok(Conversion {
         settings: parameters::settings(&config),
         customers: billing.customers(&rows, &mut notes),

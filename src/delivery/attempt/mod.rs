@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::{Cause, Failure, Reply, Response, Stage};
 use mxfleet_base::system::clock::{micros, wall_us};
-use mxfleet_base::telemetry::delivery_log::Delays;
+use mxfleet_base::telemetry::delivery_log::{Delays, Encryption};
 use mxfleet_spool::{EntryId, Queued, RecipientOutcome};
 use mxfleet_state::domains::Period;
 
@@ -30,6 +30,8 @@ pub struct Attempt {
     pub message: Arc<LoadedMessage>,
     /// The server, as `name[ip]:port`; `None` if none was reached.
     pub relay: Option<Arc<str>>,
+    /// How the connection was encrypted; `None` if no server has answered for a recipient.
+    pub encryption: Option<Arc<Encryption>>,
     /// The customer's domain whose route was used, if the mail came from a client.
     pub domain: Option<Period>,
     /// Whether the server sends DSNs itself (RFC 3461).
@@ -44,7 +46,16 @@ impl Attempt {
     /// Creates an attempt in which no server was contacted, for a message of this age.
     pub(crate) fn without_server(id: EntryId, message: Arc<LoadedMessage>, age: Duration) -> Self {
         let delays = Delays { due_us: micros(age), ..Delays::default() };
-        Self { id, message, relay: None, domain: None, offers_dsn: false, delays, at_us: wall_us() }
+        Self {
+            id,
+            message,
+            relay: None,
+            encryption: None,
+            domain: None,
+            offers_dsn: false,
+            delays,
+            at_us: wall_us(),
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use mxfleet_base::config::Limits;
 use mxfleet_base::smtp::{Address, Envelope, Failure, Response};
+use mxfleet_base::telemetry::delivery_log::Encryption;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_state::TlsPolicy;
 
@@ -50,6 +51,7 @@ pub struct Connection {
     /// protocol.
     introduced: Option<ForwardedClient>,
     has_sent_xclient: bool,
+    encryption: Arc<Encryption>,
     /// Why the connection is not encrypted although the server offers TLS.
     no_tls: Option<String>,
     /// A buffer for commands, kept to avoid allocations.
@@ -90,6 +92,7 @@ impl Connection {
     pub(super) fn new(client: Client, hop: Hop, opened: Opened) -> Self {
         let Opened { wire, capabilities, workarounds, is_trial, no_tls } = opened;
         Self {
+            encryption: Arc::new(client.tls.describe(wire.socket(), &hop)),
             wire,
             limits: Arc::clone(&client.limits),
             client,
@@ -207,6 +210,11 @@ impl Connection {
     /// Returns the server as logs show it: `name[ip]:port`.
     pub fn relay(&self) -> String {
         self.hop.relay()
+    }
+
+    /// Returns how the connection is encrypted.
+    pub(crate) fn encryption(&self) -> Arc<Encryption> {
+        Arc::clone(&self.encryption)
     }
 
     /// Returns whether the server sends DSNs itself (RFC 3461). If not, a sender who asked for a

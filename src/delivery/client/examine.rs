@@ -13,7 +13,6 @@ use super::capabilities::Capabilities;
 use super::connect::{ConnectEvent, OpenError};
 use super::connection::Connection;
 use super::socket::Socket;
-use super::tls::old_chain;
 use super::wire::Wire;
 use super::{Client, Hop};
 use crate::health::Workarounds;
@@ -193,21 +192,19 @@ impl Examination<'_> {
     }
 
     fn examine_tls(&self, wire: &Wire) {
-        let chain = match wire.socket() {
+        match wire.socket() {
             Socket::Plain(_) => return,
             #[cfg(feature = "testing")]
             Socket::Simulated(_) => return,
-            Socket::Tls(stream) => {
+            Socket::Tls(_) => {
                 self.report(DialogStep::StartTls, Grade::Good, &describe_tls_version(wire));
-                stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec()
             }
-            Socket::OldTls(stream) => {
+            Socket::OldTls(_) => {
                 let what = format!("{} with an outdated cipher", describe_tls_version(wire));
                 self.report(DialogStep::StartTls, Grade::Fair, &what);
-                old_chain(stream)
             }
-        };
-        let (grade, finding) = match self.client.tls.verify(&chain, self.hop) {
+        }
+        let (grade, finding) = match self.client.tls.verify(&wire.socket().chain(), self.hop) {
             Ok(name) => (Grade::Good, format!("valid for {name}")),
             Err(why) if self.hop.tls.verifies_certificate() => (Grade::Bad, why),
             Err(why) => (Grade::Fair, why),

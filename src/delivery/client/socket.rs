@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use rustls::ProtocolVersion;
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_openssl::SslStream;
@@ -53,6 +54,22 @@ impl Socket {
                 "TLSv1" => Some("1.0"),
                 version => Some(version.trim_start_matches("TLSv")),
             },
+        }
+    }
+
+    /// Returns the certificates that the server has presented, its own first.
+    pub(crate) fn chain(&self) -> Vec<CertificateDer<'static>> {
+        match self {
+            Self::Plain(_) => Vec::new(),
+            #[cfg(feature = "testing")]
+            Self::Simulated(_) => Vec::new(),
+            Self::Tls(stream) => {
+                stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec()
+            }
+            Self::OldTls(stream) => {
+                let chain = stream.ssl().peer_cert_chain().into_iter().flatten();
+                chain.filter_map(|one| one.to_der().ok()).map(CertificateDer::from).collect()
+            }
         }
     }
 

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use mxfleet_base::system::crypto;
+use mxfleet_base::telemetry::delivery_log::Encryption;
 use mxfleet_state::TlsPolicy;
 use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -25,7 +26,6 @@ use tokio_rustls::TlsConnector;
 
 pub(crate) use self::fault::{TlsFault, TlsFaultKind};
 use self::old::OldTls;
-pub(crate) use self::old::chain as old_chain;
 use super::socket::Socket;
 use super::{ClientError, Hop, Roots};
 
@@ -84,10 +84,11 @@ impl Tls {
         if is_old {
             let must_be_secure = hop.tls != TlsPolicy::Opportunistic;
             let stream = self.old.connect(name, must_be_secure, stream).await?;
+            let socket = Socket::OldTls(Box::new(stream));
             if hop.tls.verifies_certificate() {
-                self.verify(&old_chain(&stream), hop)?;
+                self.verify(&socket.chain(), hop)?;
             }
-            return Ok(Socket::OldTls(Box::new(stream)));
+            return Ok(socket);
         }
         // Without a name there is no SNI. The handshake then uses the address, which rustls does
         // not send (RFC 6066 section 3).
@@ -100,6 +101,20 @@ impl Tls {
         let connector = TlsConnector::from(config);
         let stream = connector.connect(name, stream).await;
         Ok(Socket::Tls(Box::new(stream.map_err(|error| TlsFault::from(&error))?)))
+    }
+
+    /// Describes the encryption of a connection to `hop`. Other policies than `require` and `pinned`
+    /// do not check that the server has the key of its certificate, so they verify nothing.
+    pub(crate) fn describe(&self, socket: &Socket, hop: &Hop) -> Encryption {
+        let tls = socket.tls_version().map(|version| format!("TLSv{version}"));
+        let name = match &hop.tls {
+            TlsPolicy::Opportunistic | TlsPolicy::Encrypt => None,
+            TlsPolicy::Require => Some(hop.name.as_str()),
+            // The handshake does not tell which of the names has matched.
+            TlsPolicy::Pinned(_) => self.verify(&socket.chain(), hop).ok(),
+        };
+        let name = name.filter(|_| tls.is_some());
+        Encryption { tls, verified_as: name.map(|name| name.trim_end_matches('.').to_owned()) }
     }
 
     fn config(&self, hop: &Hop) -> Result<Arc<ClientConfig>, String> {

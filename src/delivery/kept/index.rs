@@ -37,8 +37,15 @@ impl KeptIndex {
             return self.rows().filter(|row| filter.matches(row, state)).collect();
         }
         let named = BTreeSet::from_iter(filter.ids.iter().flat_map(|id| [*id, id.renewed()]));
-        let rows = named.iter().filter_map(|id| self.messages.get(id)).flatten();
-        rows.filter(|row| filter.matches(row, state)).collect()
+        self.rows_of(named.iter()).filter(|row| filter.matches(row, state)).collect()
+    }
+
+    /// Returns the rows of the messages `ids`.
+    pub(crate) fn rows_of<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a EntryId>,
+    ) -> impl Iterator<Item = &KeptRecipient> {
+        ids.filter_map(|id| self.messages.get(id)).flatten()
     }
 
     /// Adds the kept recipients of a message that is not in the index.

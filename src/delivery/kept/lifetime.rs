@@ -25,7 +25,7 @@ const REDELIVERIES_MAX: u8 = 5;
 
 /// Returns whether the server of a destination has an open incident, or is under maintenance.
 pub(crate) fn has_outage(to: &Destination, state: &State, now: AgreedTime) -> bool {
-    to.row(state).is_some_and(|row| {
+    to.route(state).is_some_and(|row| {
         state.incidents().of_domain(&row.name, now).is_some()
             || state.incidents().maintenance_until(&row.name, now).is_some()
     })
@@ -45,11 +45,17 @@ impl KeptRecipient {
             && self.message.requeues < REDELIVERIES_MAX
     }
 
+    /// Returns whether the message waits for the end of an outage, and its route has none now.
+    pub(crate) fn has_recovered(&self, state: &State, now: AgreedTime) -> bool {
+        let to = self.to.routed(state);
+        self.awaits_recovery() && to.row(state).is_some() && !has_outage(&to, state, now)
+    }
+
     /// Returns until when the message is kept, as far as that is known `now`. For mail that has
     /// expired in an outage, `queue.keep_failed` counts from the end of the outage.
     pub(crate) fn kept_until(&self, state: &State, now: AgreedTime) -> UnixTime {
         let usual = state.settings().get(settings::queue::KEEP_FAILED);
-        let to = self.to.destination();
+        let to = self.to.routed(state);
         if self.dsn != Some(EXPIRED_IN_OUTAGE) || usual.is_zero() || to.row(state).is_none() {
             return self.failed_at + usual;
         }
@@ -57,7 +63,7 @@ impl KeptRecipient {
         if self.awaits_recovery() || has_outage(&to, state, now) {
             return last;
         }
-        let ends = state.outages().of_domain(to.domain()).filter_map(|outage| outage.ended_at);
+        let ends = state.outages().of_domain(&to.route_name()).filter_map(|outage| outage.ended_at);
         let end = ends.filter(|end| *end >= self.failed_at).min();
         last.min(end.unwrap_or(self.failed_at) + usual)
     }

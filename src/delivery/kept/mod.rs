@@ -163,6 +163,6 @@ impl KeptFilter {
             && self.until.is_none_or(|until| kept.failed_at < until)
             && self.subject.as_ref().is_none_or(has_subject)
             && (is_from(kept.message.from.as_ref()) || (author.is_some() && is_from(author)))
-            && self.matcher.includes_recipient(&kept.to, || kept.to.destination())
+            && self.matcher.includes_recipient(&kept.to, || kept.to.routed(state))
     }
 }

@@ -41,11 +41,12 @@ impl QueueManager {
     fn problem(&self, state: &State, domain: &Period, after: Duration) -> Option<ServerProblem> {
         let (row, reset_at) = (domain.row(state)?, self.health().reset_at(domain));
         let owner = (!row.inherits_mail).then_some(row.owner);
-        let to = Destination::Relayed(domain.domain().into(), owner);
+        let to = Destination::for_domain(state, domain.domain()).with_owner(owner);
         let time = |at| wall_time() - clock::now().saturating_duration_since(at);
         self.with_schedule(|schedule| {
             // Mail on hold causes no probes, so its server would never be seen to recover.
             let queues = schedule::summary_of(schedule, &to);
+            let queues = queues.filter(|queue| queue.destination.is_second() == to.is_second());
             queues.filter(|queue| queue.messages > queue.held as usize).find_map(|queue| {
                 let failing = queue.failing.filter(|it| it.dead)?;
                 let since = time(failing.since).max(reset_at);

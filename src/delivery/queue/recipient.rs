@@ -80,7 +80,7 @@ pub(super) fn recipient(
 ) -> Option<RecipientView> {
     let recipient = message.envelope.recipients.get(index)?;
     let state = message.states.get(index)?;
-    let destination = message.envelope.destination(recipient);
+    let destination = message.envelope.routed(&queue.state(), recipient);
     let (job, error) = queue.with_schedule(|schedule| {
         let error = schedule.last_error(&destination);
         (schedule.jobs.state(message.id, &destination), error)

@@ -63,8 +63,8 @@ pub struct QueueGauges {
 /// The queued mail and the delivery state of one destination.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DestinationView {
-    /// The domain, `WILDCARD:SUBDOMAIN` or `generated:DOMAIN`. It ends with `#OWNER` if
-    /// the mail waits because the domain has another owner now.
+    /// The domain, `WILDCARD:SUBDOMAIN` or `generated:DOMAIN`. It begins with `second:` for a second
+    /// route, and ends with `#OWNER` if the mail waits because the domain has another owner now.
     pub domain: String,
     /// The owner of the domain at the time when the mail was queued.
     pub owner: Option<OwnerId>,
@@ -334,7 +334,8 @@ impl QueueManager {
     ) -> Result<Option<Message>, OperateError> {
         match self.read(id).await {
             Err(error) if error.is_damage() => Ok(None),
-            read => Ok(read?.filter(|found| !found.hold.is_copy() && matcher.matches(found))),
+            read => Ok(read?
+                .filter(|found| !found.hold.is_copy() && matcher.matches(&self.state(), found))),
         }
     }
 

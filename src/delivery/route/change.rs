@@ -9,9 +9,9 @@ use mxfleet_state::{State, settings};
 /// servers, with the same TLS policy and SMTP options.
 pub(crate) fn is_unchanged(to: &Destination, old: &State, new: &State) -> bool {
     let [old, new] = [old, new].map(|state| {
-        let matched =
-            if to.relayed_domain().is_some() { to.row(state) } else { state.row_of(to.domain()) }?;
-        let (row, is_own) = (state.domains().target(matched), matched.takes_mail_of(to.owner()));
+        let matched = to.routed_by(state)?;
+        let row = state.domains().target(to.route_in(state, matched));
+        let is_own = matched.takes_mail_of(to.owner());
         Some((is_own, &row.name, &row.route, &row.options.tls, row.options.smtp()))
     });
     old == new

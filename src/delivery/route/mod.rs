@@ -36,7 +36,7 @@ use mxfleet_base::config::Limits;
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::smtp::Destination;
 use mxfleet_base::system::random::random_u64;
-use mxfleet_state::domains::{Domain, SmtpOptions};
+use mxfleet_state::domains::{Domain, SmtpOptions, route_label};
 use mxfleet_state::{Route, Server, State, StateView, TlsPolicy, settings};
 pub use ownership::Ownership;
 use plan::{Exchanger, Located, PlanBounds, Target};
@@ -138,7 +138,7 @@ impl Router {
                 Some(_) => RouteFailure::EarlierOwner(name.into()),
                 None => RouteFailure::NotServed(name.into()),
             })?;
-            return match (self.by_route(row, domain, true, &state).await, destination) {
+            return match (self.by_route(row, destination, &state).await, destination) {
                 (Err(RouteFailure::NoAddress(host)), Destination::Subdomain(..))
                     if host == domain && row.route == Route::Mx =>
                 {
@@ -153,7 +153,7 @@ impl Router {
                 if destination.owner().is_some() && !row.takes_mail_of(destination.owner()) {
                     return Err(RouteFailure::EarlierOwner(domain.into()));
                 }
-                self.by_route(row, domain, false, &state).await
+                self.by_route(row, destination, &state).await
             }
             Ok(Ownership::Unverified) => self.by_dns(domain, &state).await,
             // Ownership is unknown, but a domain's MX hosts may always get its mail.
@@ -161,19 +161,21 @@ impl Router {
         }
     }
 
-    /// Returns the servers of a customer's `domain`, with the options of the row `matched`.
-    /// `has_client` is `false` for generated mail, which has no original client.
+    /// Returns the servers of a destination, whose domain has the row `matched`.
     fn by_route<'a>(
         &'a self,
         matched: &'a Domain,
-        domain: &'a str,
-        has_client: bool,
+        destination: &'a Destination,
         fleet: &'a State,
     ) -> BoxFuture<'a, Result<Vec<Hop>, RouteFailure>> {
         Box::pin(async move {
-            let row = fleet.domains().target(matched);
-            let targets = match self.source(matched, domain, fleet) {
-                Source::Fixed(servers) => self.fixed(&row.name, servers, fleet).await?,
+            let route = destination.route_in(fleet, matched);
+            let row = fleet.domains().target(route);
+            let has_client = destination.relayed_domain().is_some();
+            let targets = match self.source(route, destination.mx_domain(), fleet) {
+                Source::Fixed(servers) => {
+                    self.fixed(&route_label(&row.name), servers, fleet).await?
+                }
                 Source::Mx(name, port) => self.by_mx(name, port, fleet).await.map_err(|why| {
                     // A null MX behind `mx:NAME` is a configuration mistake, so mail waits.
                     match (&why, &row.route) {
@@ -220,14 +222,16 @@ impl Router {
         Ok(targets.into_iter().map(hop).collect())
     }
 
-    /// Returns the servers of a customer's domain in order, including those without an address.
+    /// Returns the servers of a customer's domain, or of the second route with this name, in order,
+    /// including those without an address.
     ///
     /// # Errors
     ///
     /// Fails if no customer has the domain, or its MX lookup fails or finds a null MX or a loop.
     pub async fn servers(&self, domain: &str) -> Result<Vec<ResolvedServer>, RouteFailure> {
         let state = self.view.state();
-        let row = state.row_of(domain).ok_or_else(|| RouteFailure::NotServed(domain.to_owned()))?;
+        let row =
+            state.route_of(domain).ok_or_else(|| RouteFailure::NotServed(domain.to_owned()))?;
         let mut located = match self.source(row, domain, &state) {
             Source::Fixed(servers) => {
                 let mut exchangers: Vec<Exchanger> = servers.iter().map(exchanger).collect();
@@ -241,18 +245,21 @@ impl Router {
     }
 
     /// Returns whether `ip` is an address of a server that receives the mail of a customer's
-    /// domain; `false` if the lookup fails.
+    /// domain, on either route; `false` if the lookup fails.
     pub async fn is_server_of(&self, domain: &str, ip: IpAddr) -> bool {
         let state = self.view.state();
-        let located = match state.row_of(domain).map(|row| self.source(row, domain, &state)) {
-            None => return false,
-            Some(Source::Fixed(servers)) => {
-                self.locate(servers.iter().map(exchanger).collect(), Lookup::Configured).await
-            }
-            Some(Source::Mx(name, port)) => {
-                self.located_by_mx(name, port, self.us(&state)).await.unwrap_or_default()
-            }
-        };
+        let Some(row) = state.row_of(domain) else { return false };
+        let mut located = Vec::new();
+        for route in [Some(row), state.domains().second_route(row)].into_iter().flatten() {
+            located.extend(match self.source(route, domain, &state) {
+                Source::Fixed(servers) => {
+                    self.locate(servers.iter().map(exchanger).collect(), Lookup::Configured).await
+                }
+                Source::Mx(name, port) => {
+                    self.located_by_mx(name, port, self.us(&state)).await.unwrap_or_default()
+                }
+            });
+        }
         let mut addresses = located.iter().filter_map(|at| at.addresses.as_ref().ok()).flatten();
         addresses.any(|address| address.to_canonical() == ip.to_canonical())
     }

@@ -104,11 +104,12 @@ impl<I: Id> Jobs<I> {
         destination.enter_lane(&mut self.slab, slot, lane);
     }
 
-    pub(super) fn start(&mut self, slot: u32) -> Ticket<I> {
+    pub(super) fn start(&mut self, slot: u32) -> Option<Ticket<I>> {
         let job = &self.slab[slot];
         let ticket = Ticket {
             slot,
             id: job.id,
+            destination: self.destinations.get(job.destination)?.destination.clone(),
             recipients: self.slab.recipients(slot),
             due: self.epoch.instant(job.due_at),
             is_reputable: job.turn.is_reputable(),
@@ -116,15 +117,14 @@ impl<I: Id> Jobs<I> {
         };
         self.set_lane(slot, Lane::Running);
         self.running.insert(slot);
-
-        ticket
+        Some(ticket)
     }
 
     /// Starts a job for a purpose other than its delivery, unless it is held or running.
     pub(crate) fn take_waiting(&mut self, id: I, destination: &Destination) -> Option<Ticket<I>> {
         let slot = self.find(id, destination)?;
         let lane = self.slab[slot].place.lane();
-        matches!(lane, Lane::Fresh | Lane::Backlog | Lane::Waiting).then(|| self.start(slot))
+        matches!(lane, Lane::Fresh | Lane::Backlog | Lane::Waiting).then(|| self.start(slot))?
     }
 
     /// Marks a running job to be retried as soon as its attempt ends.
@@ -199,6 +199,23 @@ impl<I: Id> Jobs<I> {
     /// Returns the IDs of the messages with an attempt in progress.
     pub fn running_ids(&self) -> HashSet<I> {
         self.running.iter().map(|slot| self.slab[*slot].id).collect()
+    }
+
+    /// Returns the IDs of the messages that have a job at a destination that `is_meant` accepts.
+    pub(crate) fn ids_where(&self, is_meant: impl Fn(&Destination) -> bool) -> Vec<I> {
+        let meant = self.numbers.iter().filter(|(to, _)| is_meant(to)).map(|(_, number)| *number);
+        let meant = HashSet::<u32>::from_iter(meant);
+        if meant.is_empty() {
+            return Vec::new();
+        }
+        let jobs = self.slab.iter().filter(|(_, job)| meant.contains(&job.destination));
+        jobs.map(|(_, job)| job.id).collect()
+    }
+
+    /// Returns the recipients of the job that delivers message `id` to `destination`, if any.
+    pub(crate) fn recipients(&self, id: I, destination: &Destination) -> Vec<u32> {
+        let recipients = self.find(id, destination).map(|slot| self.slab.recipients(slot));
+        recipients.map_or_else(Vec::new, |all| all.as_slice().to_vec())
     }
 
     /// Returns the messages that will probably be sent to a destination next: up to `count` from

@@ -245,7 +245,7 @@ impl<I: Id> Schedule<I> {
         &mut self,
         is_expired: impl Fn(&Destination, I) -> bool,
         budget: usize,
-    ) -> Vec<(Destination, Ticket<I>)> {
+    ) -> Vec<Ticket<I>> {
         let mut found = Vec::new();
         let mut left = self.jobs.destinations.end();
         for _ in 0..budget {
@@ -272,15 +272,14 @@ impl<I: Id> Schedule<I> {
         &mut self,
         number: u32,
         is_expired: &impl Fn(&Destination, I) -> bool,
-    ) -> Option<(Destination, Ticket<I>)> {
+    ) -> Option<Ticket<I>> {
         let is_failing = self.obstacle(number).is_some();
         let queue = self.jobs.destinations.get(number)?;
         let slot = queue.oldest_to_expire(&self.jobs.slab, is_failing)?;
         if !is_expired(&queue.destination, self.jobs.slab[slot].id) {
             return None;
         }
-        let destination = queue.destination.clone();
-        Some((destination, self.jobs.start(slot)))
+        self.jobs.start(slot)
     }
 
     /// Starts the next due job of the destination `number`.
@@ -291,6 +290,6 @@ impl<I: Id> Schedule<I> {
             Some(slot) if server.prefers_reputable() => *slot,
             Some(_) | None => destination.choose(&self.jobs.slab, now)?,
         };
-        Some(self.jobs.start(slot))
+        self.jobs.start(slot)
     }
 }

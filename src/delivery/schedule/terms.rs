@@ -99,6 +99,7 @@ pub struct Ticket<I> {
     pub(super) is_reputable: bool,
     /// The ID of the job's message.
     pub id: I,
+    pub destination: Destination,
     /// The message's recipients at the job's destination.
     pub recipients: Recipients,
     /// The time at which the job became due.

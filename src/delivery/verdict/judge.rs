@@ -9,6 +9,8 @@
 //! | 5 | `5xx` about SPF or DMARC | waits if it has passed them here |
 //! | 6 | Any other `5xx`, or expiry | fails, and is kept |
 //!
+//! A recipient also waits instead of failing if its mailbox may have moved to another server.
+//!
 //! **Invariant:** from MAIL on, a reply concerns only its own message. Other mail is sent.
 //!
 //! A deferred recipient is first offered to the next server of the route, unless the server may
@@ -207,6 +209,8 @@ pub enum RevisionCause<'a> {
     NotReported(&'a str),
     /// The bounce waits for the results of the message's other recipients.
     BounceWaits,
+    /// The mailbox may be on another server by now.
+    Moved,
 }
 
 /// Revises a verdict for a fact that became known after the attempt (rules 5 and 6 of this
@@ -232,6 +236,11 @@ pub(crate) fn revise(verdict: &mut Verdict, later: RevisionCause<'_>) {
                 format!("{} (failed; the bounce waits for other recipients)", verdict.text());
             let failure = Failure::local(Enhanced(4, 0, 0), text);
             Verdict::Retry { scope: DeferralScope::Message, failure }
+        }
+        (Verdict::Fail { .. }, RevisionCause::Moved) => {
+            let text = format!("{} (trying again: the mailbox may have moved)", verdict.text());
+            let failure = Failure::local(Enhanced(4, 0, 0), text);
+            Verdict::Retry { scope: DeferralScope::Recipient, failure }
         }
         _ => return,
     };

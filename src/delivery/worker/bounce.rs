@@ -127,10 +127,13 @@ fn open_failures(message: Message, failures: &[Failures]) -> Vec<(Attempt, Vec<R
     let pending = message.pending().destinations.into_iter();
     let mut open: BTreeSet<u32> = pending.flat_map(|to| to.recipients).collect();
     let (id, message) = (message.id, Arc::new(LoadedMessage::from_spool(message)));
-    let with_attempt = |Failures { relay, domain, delays, at_us, mut results }| {
+    let with_attempt = |Failures { relay, encryption, domain, delays, at_us, mut results }| {
         results.retain(|result| open.remove(&result.recipient));
         let message = Arc::clone(&message);
-        (Attempt { id, message, relay, domain, offers_dsn: false, delays, at_us }, results)
+        (
+            Attempt { id, message, relay, encryption, domain, offers_dsn: false, delays, at_us },
+            results,
+        )
     };
     failures.iter().cloned().map(with_attempt).collect()
 }

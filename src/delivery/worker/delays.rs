@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mxfleet_base::system::clock::{self, wall_us};
-use mxfleet_spool::{EntryId, ReadError, RecoveredDestination};
+use mxfleet_spool::{EntryId, ReadError};
 use mxfleet_state::settings;
 use mxfleet_util::Ticks;
 use mxfleet_util::workers::is_stopping;
@@ -64,7 +64,7 @@ impl DelaySearch {
             Err(ReadError::Io { .. }) => return false,
         };
         let mut is_done = true;
-        for RecoveredDestination { destination, .. } in message.pending().destinations {
+        for destination in message.envelope.possible_destinations() {
             let taken = self.0.update(|state, now| {
                 let jobs = &mut state.schedule.jobs;
                 is_done &= jobs.state(id, &destination) != Some(JobState::Running);
@@ -88,7 +88,7 @@ impl DelaySearch {
                 engine.update(|state, now| state.schedule.finish(job.ticket, None, now));
                 return true;
             }
-            Err(LoadError::Unreadable | LoadError::NoPermit) => {
+            Err(LoadError::Unreadable | LoadError::NoPermit | LoadError::Misrouted) => {
                 self.return_to_wait(job);
                 return false;
             }

@@ -12,10 +12,11 @@ use std::time::{Duration, Instant};
 use mxfleet_base::smtp::{Destination, Failure};
 use mxfleet_base::system::clock::{self, micros};
 use mxfleet_base::telemetry::delivery_log::Delays;
-use mxfleet_spool::ReadError;
+use mxfleet_spool::{EntryId, ReadError};
 use mxfleet_state::domains::Period;
 use mxfleet_state::settings;
 
+use super::follow::MISROUTED_PAUSE;
 use super::maintenance::current_maintenance;
 use super::servers::{RouteServers, ServerConnection, TriedServers};
 use super::state::Job;
@@ -40,6 +41,8 @@ pub(super) enum LoadError {
     Unreadable,
     /// The message must not be sent now, because another host may take it over.
     NoPermit,
+    /// A recipient of the job has moved to the other route of its domain.
+    Misrouted,
 }
 
 impl Engine {
@@ -59,8 +62,8 @@ impl Engine {
             let (domain, route) = (permit.destination().period(&state), RouteInUse::new(state));
             match self.host.router.hops(permit.destination()).await {
                 Ok(hops) => {
-                    let servers = RouteServers::new(self, &permit, hops, domain);
-                    self.deliver_to_hops(&permit, route, servers, job).await;
+                    let servers = RouteServers::new(self, &permit, hops, domain, route);
+                    self.deliver_to_hops(&permit, servers, job).await;
                 }
                 Err(failure) => {
                     self.choose_server(&permit, &[]);
@@ -101,13 +104,13 @@ impl Engine {
     async fn deliver_to_hops(
         self: &Arc<Self>,
         permit: &Permit,
-        mut route: RouteInUse,
         mut servers: RouteServers,
         first: Job,
     ) {
         let mut next = Some(first);
         while let Some(job) = next.take() {
-            let is_current = route.is_current(permit.destination(), self.host.cluster.view());
+            let is_current =
+                servers.route.is_current(permit.destination(), self.host.cluster.view());
             if !is_current
                 || current_maintenance(&self.host.cluster, permit.destination()).is_some()
             {
@@ -187,10 +190,17 @@ impl Engine {
 
     /// Loads the message of a job, from memory or from the spool.
     pub(super) async fn load(&self, job: &mut Job) -> Result<Arc<LoadedMessage>, LoadError> {
-        if let Some(message) = job.message.take() {
-            return Ok(message);
+        let message = match job.message.take() {
+            Some(message) => message,
+            None => self.load_from_spool(job.ticket.id).await?,
+        };
+        match self.is_misrouted(&job.ticket, &message.envelope) {
+            true => Err(LoadError::Misrouted),
+            false => Ok(message),
         }
-        let id = job.ticket.id;
+    }
+
+    async fn load_from_spool(&self, id: EntryId) -> Result<Arc<LoadedMessage>, LoadError> {
         match self.read(id).await {
             Ok(Some(message)) => Ok(Arc::new(LoadedMessage::from_spool(message))),
             Ok(None) => Err(LoadError::Gone),
@@ -220,6 +230,7 @@ impl Engine {
                 Some(self.host.cluster.view().settings().get(settings::queue::RETRY_MIN))
             }
             LoadError::NoPermit => Some(INTENT_REFUSED_PAUSE),
+            LoadError::Misrouted => Some(MISROUTED_PAUSE),
         };
         self.update(|state, now| {
             let recipients = job.ticket.recipients.clone();
@@ -294,6 +305,7 @@ impl Engine {
         let (relay, began) = (Some(Arc::clone(&server.relay)), server.since.max(job.started));
         let offers_dsn = server.connection.offers_dsn();
         Attempt {
+            encryption: Some(server.connection.encryption()),
             domain,
             offers_dsn,
             ..self.describe_attempt(job, Arc::clone(message), relay, began)

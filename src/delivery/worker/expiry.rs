@@ -99,7 +99,7 @@ impl ExpirySearch {
             locks -= 1;
             let expired = engine.update(|state, now| {
                 let expired = state.schedule.take_expired(is_expired, CHECKS_PER_LOCK).into_iter();
-                expired.map(|(destination, ticket)| (state.job(ticket, now), destination)).collect()
+                expired.map(|ticket| state.job(ticket, now)).collect()
             });
             // If some jobs have expired, there may be more, so this round is not counted. Jobs that
             // could not be ended are found again by the next search.
@@ -108,8 +108,8 @@ impl ExpirySearch {
     }
 
     /// Expires `jobs` in parallel, and returns how many of them have ended.
-    async fn expire_all(&self, jobs: Vec<(Job, Destination)>) -> usize {
-        let start = |(job, destination)| expire(Arc::clone(&self.0), job, destination);
+    async fn expire_all(&self, jobs: Vec<Job>) -> usize {
+        let start = |job| expire(Arc::clone(&self.0), job);
         let running: JoinSet<bool> = jobs.into_iter().map(start).collect();
         mxfleet_util::results_of(running).await.into_iter().filter(|ended| *ended).count()
     }
@@ -117,7 +117,7 @@ impl ExpirySearch {
 
 /// Ends a job that has exceeded its lifetime, or gives it a last attempt. Returns whether the job
 /// has ended.
-async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> bool {
+async fn expire(engine: Arc<Engine>, mut job: Job) -> bool {
     let message = match engine.load(&mut job).await {
         Ok(message) => message,
         Err(error) => {
@@ -133,7 +133,7 @@ async fn expire(engine: Arc<Engine>, mut job: Job, destination: Destination) -> 
             return is_gone;
         }
     };
-    let id = job.ticket.id;
+    let (id, destination) = (job.ticket.id, job.ticket.destination.clone());
     let age = engine.clock.age(id.time());
     let view = engine.host.cluster.view();
     let lifetime = view.incidents().queue_lifetime(destination.row(&view));

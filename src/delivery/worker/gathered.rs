@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::share::{Party, Pool, Portion};
 use mxfleet_base::smtp::{Destination, Envelope};
-use mxfleet_base::telemetry::delivery_log::Delays;
+use mxfleet_base::telemetry::delivery_log::{Delays, Encryption};
 use mxfleet_spool::EntryId;
 
 use crate::attempt::{Attempt, RecipientResult};
@@ -63,6 +63,7 @@ pub(super) enum Step {
 #[derive(Clone)]
 pub(super) struct Failures {
     pub(super) relay: Option<Arc<str>>,
+    pub(super) encryption: Option<Arc<Encryption>>,
     pub(super) domain: Option<mxfleet_state::domains::Period>,
     pub(super) delays: Delays,
     pub(super) at_us: u64,
@@ -77,7 +78,7 @@ impl Gathered {
             failures: Vec::new(),
             shown: 0,
             shown_from: now + SHOWN_AFTER,
-            destinations: envelope.by_destination(|_| true).into_iter().map(|(to, _)| to).collect(),
+            destinations: envelope.possible_destinations(),
             party,
             memory: pool.portion(party),
             earliest: now,
@@ -100,6 +101,7 @@ impl Gathered {
         let (relay, domain) = (attempt.relay.clone(), attempt.domain.clone());
         self.failures.push(Failures {
             relay,
+            encryption: attempt.encryption.clone(),
             domain,
             delays: attempt.delays,
             at_us: attempt.at_us,

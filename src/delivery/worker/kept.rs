@@ -145,7 +145,7 @@ impl Engine {
                     RecipientOutcome::Kept
                 };
                 if *dsn == EXPIRED
-                    && has_outage(&to.destination(), &state, cluster.clock(wall_time()).agreed())
+                    && has_outage(&to.routed(&state), &state, cluster.clock(wall_time()).agreed())
                 {
                     *dsn = EXPIRED_IN_OUTAGE;
                 }

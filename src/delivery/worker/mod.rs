@@ -16,6 +16,7 @@ mod crashes;
 mod delays;
 mod delivery;
 mod expiry;
+mod follow;
 mod gathered;
 mod interface;
 mod kept;
@@ -62,7 +63,7 @@ use mxfleet_state::domains::Period;
 use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 use mxfleet_util::workers::{Supervisor, worker};
-use mxfleet_util::{Ticks, spawn_blocking};
+use mxfleet_util::{Added, Ticks, spawn_blocking};
 pub use operate::{OperateError, Retried};
 pub use outages::OutageMail;
 use parking_lot::{Mutex, MutexGuard};
@@ -120,6 +121,8 @@ struct Engine {
     delivered_late: Mutex<HashMap<Period, u64>>,
     /// The signal that wakes the main loop when something is due earlier than planned.
     alarm: Notify,
+    /// The signal that messages may be misrouted (`follow.rs`).
+    has_misrouted: Notify,
     /// The token that is canceled after `shutdown_timeout`, to cut off running attempts.
     aborting: CancellationToken,
     tasks: TaskTracker,
@@ -164,6 +167,7 @@ impl QueueManager {
             kept: kept::KeptMailState::default(),
             delivered_late: Mutex::default(),
             alarm: Notify::new(),
+            has_misrouted: Notify::new(),
             aborting: CancellationToken::new(),
             tasks: TaskTracker::new(),
             reporting,
@@ -194,6 +198,8 @@ impl QueueManager {
             workers.start_graceful("kept-mail", self.clone().sweep_kept());
             let mut tables = engine.host.cluster.watch();
             let mut known = engine.host.cluster.view();
+            engine.find_misrouted(&State::default(), &known);
+            workers.start("mailbox-moves", Arc::clone(engine).follow_mailboxes());
             let mut reread = Ticks::new(REREAD_PAUSE);
             let mut scan_at = clock::now();
             loop {
@@ -216,6 +222,7 @@ impl QueueManager {
                         let old = std::mem::replace(&mut known, engine.host.cluster.view());
                         if affects_deliveries(&old, &known) {
                             engine.apply_limits();
+                            engine.find_misrouted(&old, &known);
                             engine.retry_rerouted(&old, &known);
                             scan_at = clock::now() + self.with_schedule(crate::schedule::scan_pause);
                         }
@@ -260,11 +267,11 @@ impl QueueManager {
         self.engine.update(|_, _| ());
     }
 
-    /// Returns the domains whose queued mail has changed, or whose server has failed, since the last
+    /// Returns the routes whose queued mail has changed, or whose server has failed, since the last
     /// call.
     pub fn take_changed_domains(&self) -> BTreeSet<String> {
         let changed = self.engine.lock().schedule.take_changed();
-        changed.iter().map(|to| to.domain().to_owned()).collect()
+        changed.iter().map(Destination::route_name).collect()
     }
 
     /// Returns the IDs of the messages with an attempt or a requeue in progress, or with results
@@ -328,7 +335,14 @@ impl Engine {
         let view = self.host.cluster.view();
         let (id, bytes) = (queued.id, queued.bytes);
         let due = if queued.hold.is_held() { Due::Held } else { Due::Fresh };
-        let destinations = envelope.by_destination(|_| true);
+        let mut destinations = Vec::new();
+        for (to, recipients) in envelope.by_destination(|_| true) {
+            match to.routed_by(&view).and_then(|row| view.second_list_version(row)) {
+                Some(_) => destinations.extend(envelope.by_route(&view, &to, &recipients)),
+                None => destinations.push((to, recipients)),
+            }
+        }
+        destinations.retain(|(_, recipients)| !recipients.is_empty());
         let delimiters = view.settings().get(settings::recipient::DELIMITER);
         let flows = destinations.iter().map(|(_, to)| Flow::of(&envelope, to, delimiters));
         let flows: Vec<Flow> = flows.collect();
@@ -363,6 +377,10 @@ impl Engine {
             state.cache_message(queued, jobs, &destinations, now);
             suspended
         });
+        // A mailbox may have moved since `view`, and the search for its mail have missed this one.
+        if !self.host.cluster.view().domains().has_same_rows(view.domains()) {
+            self.note_misrouted([id]);
+        }
         for (recipients, error) in suspended {
             log_suspended(&self.host.log, id, &envelope, recipients, &error);
         }
@@ -388,8 +406,7 @@ impl Engine {
             known.row_of(domain).is_none() && known.domains().former_owners(domain).next().is_none()
         };
         let is_rerouted = |destination: &Destination| {
-            if matches!(destination, Destination::Generated(..)) && !has_same_smarthost(known, view)
-            {
+            if destination.relayed_domain().is_none() && !has_same_smarthost(known, view) {
                 return true;
             }
             !is_unchanged(destination, known, view) && !is_new(destination.domain())
@@ -471,6 +488,7 @@ impl Engine {
             envelope: &message.envelope,
             recipient,
             relay: None,
+            encryption: Added::default(),
             delays: Delays { due_us, ..Delays::default() },
             dsn,
             status,

@@ -29,8 +29,8 @@ struct Offer<'a> {
 enum Transaction {
     /// No server is left to connect to.
     NoServer,
-    /// Another host may deliver the message.
-    NoPermit,
+    /// The job must wait, for this reason. No server has answered for any recipient.
+    Skipped(LoadError),
     /// The server hung up before it answered for any recipient.
     HungUp,
     Answered(Attempt, AttemptResults),
@@ -46,7 +46,7 @@ impl Engine {
     /// | A transaction ends with | Then |
     /// | --- | --- |
     /// | No server left | The offer ends |
-    /// | No permit to deliver | The job is postponed |
+    /// | No permit to deliver, or a mailbox that has moved | The job is postponed |
     /// | A server that hung up | It is connected again, or the next one is |
     /// | Answers for all recipients that any server may accept | The offer ends |
     /// | Recipients left for the same server | It goes on, unless other mail should go first |
@@ -75,9 +75,9 @@ impl Engine {
         loop {
             let goes_on = match self.transact(&mut offer).await {
                 Transaction::NoServer => false,
-                Transaction::NoPermit => {
+                Transaction::Skipped(why) => {
                     let sent = offer.servers.sent_if_reusable(&offer.tried, messages_max);
-                    return self.skip_job(permit, job, &LoadError::NoPermit, sent);
+                    return self.skip_job(permit, job, &why, sent);
                 }
                 Transaction::HungUp => {
                     self.update(|state, now| state.release_next_job(permit, now));
@@ -124,7 +124,14 @@ impl Engine {
         // The intent is declared only once a server answers, so that mail for a server that is
         // down stays parked, and a takeover repeats none of it.
         if last.is_none() && !self.declare_intent(permit, job).await {
-            return Transaction::NoPermit;
+            return Transaction::Skipped(LoadError::NoPermit);
+        }
+        // A server can take long to greet, and a mailbox may have moved meanwhile.
+        if self.is_misrouted(&job.ticket, &message.envelope) {
+            return match last {
+                None => Transaction::Skipped(LoadError::Misrouted),
+                Some(_) => Transaction::NoServer,
+            };
         }
         panics::failpoint("deliver", || format!("{:?}", message.envelope.recipients));
         let before = *progress.form();
@@ -143,6 +150,7 @@ impl Engine {
         let facts = (server.connection.role(), delivered_at);
         let has_other = |one| servers.has_other_server(tried) || progress.is_deferred(one);
         let mut judged = self.judge(&attempt, responses, facts, has_other);
+        self.excuse_moved(permit.destination(), servers, &attempt, &mut judged);
         judged.untried.extend(later);
         judged.is_separate = progress.form().is_separate;
         Transaction::Answered(attempt, judged)

@@ -117,7 +117,7 @@ impl QueueManager {
         Retried { due, held: held + also_held, in_maintenance }
     }
 
-    /// Retries a domain at the request of a client (ETRN). Anybody can ask, so unconfirmed
+    /// Retries a route at the request of a client (ETRN). Anybody can ask, so unconfirmed
     /// deliveries, which could become duplicates, are not retried early.
     pub fn retry_for_client(&self, domain: &str, by: &str) {
         self.engine.host.log.operator_action(None, &format!("retry of {domain}"), by);
@@ -277,12 +277,12 @@ impl Engine {
         each: impl Fn(&mut QueueState, &Destination, Instant) -> bool,
     ) -> Result<bool, OperateError> {
         let message = self.find(id).await?;
-        let destinations = message.envelope.by_destination(|_| true);
+        let destinations = message.envelope.possible_destinations();
         self.update(|state, now| {
-            if destinations.iter().all(|(to, _)| state.schedule.jobs.state(id, to).is_none()) {
+            if destinations.iter().all(|to| state.schedule.jobs.state(id, to).is_none()) {
                 return Err(OperateError::InTransfer(id));
             }
-            let changed = destinations.iter().filter(|(to, _)| each(state, to, now)).count();
+            let changed = destinations.iter().filter(|to| each(state, to, now)).count();
             if let Some(is_held) = is_held {
                 // The hold is stored under the queue lock, so that any later transfer sees it.
                 self.host.spool.set_held(id, is_held);
@@ -311,9 +311,12 @@ impl Engine {
                 OperateError::NotFound(id)
             });
         }
-        let envelope = &*message.envelope;
+        let (envelope, view) = (&*message.envelope, self.host.cluster.view());
         let is_meant = |at: &u32| {
-            envelope.recipients.get(*at as usize).is_some_and(|to| meant.includes(envelope, to))
+            envelope
+                .recipients
+                .get(*at as usize)
+                .is_some_and(|to| meant.includes(&view, envelope, to))
         };
         let (meant, others): (Vec<u32>, Vec<u32>) = removed.into_iter().partition(is_meant);
         if meant.is_empty() {

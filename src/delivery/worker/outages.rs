@@ -49,7 +49,7 @@ impl QueueManager {
             let domains = HashMap::<_, _>::from_iter(domains);
             let since = |to: &Destination| domains.get(&to.period(&state)?);
             let is_meant = |row: &&KeptRecipient| {
-                let since = since(&row.to.destination());
+                let since = since(&row.to.routed(&state));
                 row.quarantined().is_none() && since.is_some_and(|since| row.failed_at >= *since)
             };
             // Mail moves from the index to the schedule, and from there to the count of deliveries.
@@ -77,18 +77,19 @@ impl QueueManager {
             return Ok(());
         }
         let now = cluster.clock(wall_time()).agreed();
-        let is_recovered = Arc::new(move |to: &Destination| {
-            to.row(&state).is_some() && !has_outage(to, &state, now)
-        });
-        let is_due = Arc::clone(&is_recovered);
+        // A mailbox may be on either route, so a domain is examined if one of them works.
+        let view = Arc::clone(&state);
         let due = self.engine.with_kept_index(move |_, kept| {
-            let recovered = kept.awaiting.iter().filter(|(to, _)| is_due(to));
-            BTreeSet::from_iter(recovered.flat_map(|(_, ids)| ids).copied())
+            let is_due = |row: &&KeptRecipient| row.has_recovered(&view, now);
+            let works = |to: &Destination| {
+                let routes = [to, &to.on_second_route()];
+                to.row(&view).is_some() && routes.iter().any(|to| !has_outage(to, &view, now))
+            };
+            let ids = kept.awaiting.iter().filter(|(to, _)| works(to)).flat_map(|(_, ids)| ids);
+            BTreeSet::from_iter(kept.rows_of(ids).filter(is_due).map(|row| row.id))
         });
         let deliver = async |id: &EntryId| {
-            let is_due =
-                |row: &KeptRecipient| row.awaits_recovery() && is_recovered(&row.to.destination());
-            let kept = self.lock_kept_message(*id, is_due).await?;
+            let kept = self.lock_kept_message(*id, |row| row.has_recovered(&state, now)).await?;
             self.queue_again(&kept, kept.message.envelope.requeues.saturating_add(1), ACTOR).await
         };
         let mut result = Ok(());

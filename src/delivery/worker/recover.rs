@@ -14,7 +14,7 @@ use mxfleet_spool::{
 use mxfleet_state::settings;
 
 use super::{Engine, QueueManager, connection_limit};
-use crate::schedule::{Due, Flow, NewJob, Recipients, Removal};
+use crate::schedule::{Due, Flow, JobState, NewJob, Recipients};
 
 /// Generated mail waits this long at startup if the message that it responds to is still queued.
 /// That message is completed first, so that another crash does not generate the mail again.
@@ -108,9 +108,17 @@ impl QueueManager {
         let destinations = message.envelope.by_destination(|_| true);
         let remaining = message.pending();
         let was_scheduled = engine.update(|state, now| {
-            let remove = |(to, _): &(_, _)| state.schedule.remove(id, to, now);
-            let removals: Vec<Removal> = destinations.iter().map(remove).collect();
-            removals.iter().any(|removal| *removal != Removal::Absent)
+            let mut was_scheduled = false;
+            for (first, _) in destinations {
+                // The jobs of a domain's routes are scheduled together, so both go or both stay.
+                let routes = [first.on_second_route(), first];
+                let states = routes.each_ref().map(|to| state.schedule.jobs.state(id, to));
+                was_scheduled |= states != [None, None];
+                if !states.contains(&Some(JobState::Running)) {
+                    routes.iter().for_each(|to| _ = state.schedule.remove(id, to, now));
+                }
+            }
+            was_scheduled
         });
         if remaining.destinations.is_empty() {
             engine.handlers.recovery.on_removed(id, &message.envelope);
@@ -141,6 +149,9 @@ impl Engine {
             state.late_arrivals.extend(is_late.then_some(entry.id));
             for RecoveredDestination { destination, recipients, due_us } in &entry.destinations {
                 let Some(recipients) = Recipients::new(recipients) else { continue };
+                if state.schedule.jobs.state(entry.id, &destination.on_second_route()).is_some() {
+                    continue; // as for a job on the first route, which `add` leaves alone
+                }
                 // The wait is capped below, in case the wall clock was turned back.
                 let wait = Duration::from_micros(due_us.saturating_sub(now_us));
                 let due = match is_held {
@@ -165,5 +176,10 @@ impl Engine {
                 state.schedule.add(arrival, now);
             }
         });
+        let view = self.host.cluster.view();
+        let mut rows = entry.destinations.iter().filter_map(|to| to.destination.routed_by(&view));
+        if rows.any(|row| view.second_list_version(row).is_some()) {
+            self.note_misrouted([entry.id]);
+        }
     }
 }

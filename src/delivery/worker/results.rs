@@ -231,21 +231,17 @@ impl Engine {
             deferred_by: retry.deferred_by,
         });
         let is_done = remaining.is_none();
-        // Most messages have a single destination, so there are no other jobs to look for.
-        let recipients = &attempt.message.envelope.recipients;
-        let has_others = recipients
-            .iter()
-            .any(|other| other.destination_key() != recipients[0].destination_key());
-        let destinations = match is_done && has_others {
-            true => attempt.message.envelope.by_destination(|_| true),
+        // Most messages have a single recipient, so there are no other jobs to look for.
+        let envelope = &attempt.message.envelope;
+        let destinations = match is_done && envelope.recipients.len() > 1 {
+            true => envelope.possible_destinations(),
             false => Vec::new(),
         };
         let id = attempt.id;
         let (has_gathered, has_ended, result) = self.update(|state, now| {
             record(state, now);
             state.schedule.finish(ticket, remaining, now);
-            let is_queued =
-                |(to, _): &(Destination, Vec<u32>)| state.schedule.jobs.state(id, to).is_some();
+            let is_queued = |to: &Destination| state.schedule.jobs.state(id, to).is_some();
             let has_ended = is_done && !destinations.iter().any(is_queued);
             (state.gathered.contains_key(&id), has_ended, select(state, now))
         });
@@ -384,12 +380,15 @@ impl Engine {
                 }
             }
         };
+        let encryption = attempt.encryption.as_deref();
+        let encryption = encryption.and_then(|it| self.host.cluster.view().hosts().since(it).ok());
         self.host.log.attempt(&delivery_log::Attempt {
             failed_at: None,
             id: &attempt.id.to_string(),
             envelope: &attempt.message.envelope,
             recipient: result.recipient,
             relay,
+            encryption: encryption.map(Into::into).unwrap_or_default(),
             delays: attempt.delays,
             dsn: verdict.enhanced_status(),
             status,

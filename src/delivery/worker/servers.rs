@@ -13,6 +13,7 @@ use mxfleet_state::{State, settings};
 use super::Engine;
 use super::state::QueueState;
 use crate::client::{Connection, Hop};
+use crate::route::RouteInUse;
 use crate::schedule::{self, Addressing, ConnectionLimit, Permit};
 use crate::verdict::is_server_down;
 
@@ -38,6 +39,7 @@ pub(super) struct RouteServers {
     hops: Vec<Hop>,
     /// The customer's domain as it was before the route was looked up.
     pub(super) domain: Option<Period>,
+    pub(super) route: RouteInUse,
     open: Option<ServerConnection>,
 }
 
@@ -94,6 +96,7 @@ impl RouteServers {
         permit: &Permit,
         hops: Vec<Hop>,
         domain: Option<Period>,
+        route: RouteInUse,
     ) -> Self {
         let relay = |hop: &Hop| (hop.server, Hop { address: hop.server, ..hop.clone() }.relay());
         let addressing = Addressing {
@@ -101,7 +104,7 @@ impl RouteServers {
             uses_proxy: hops.iter().any(|hop| hop.smtp.proxy_protocol),
         };
         schedule::set_addressing(&mut engine.lock().schedule, permit, addressing);
-        Self { hops, domain, open: None }
+        Self { hops, domain, route, open: None }
     }
 
     /// Returns the open connection, or connects to the next server that answers. Returns `None` if

@@ -1,6 +1,6 @@
 //! The state under the queue manager's lock: the schedule, and the texts of new messages.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -43,6 +43,8 @@ pub(super) struct QueueState {
     pub(super) unread: VecDeque<EntryId>,
     /// The messages that were due for a delay warning when they were scheduled (`delays.rs`).
     pub(super) late_arrivals: HashSet<EntryId>,
+    /// The messages that may have a job on the wrong route (`follow.rs`).
+    pub(super) misrouted: BTreeSet<EntryId>,
     fresh: HashMap<EntryId, CachedMessage>,
     /// The arrival times and IDs of cached messages, oldest first. Most have since been delivered.
     fresh_since: VecDeque<(Instant, EntryId)>,
@@ -62,6 +64,7 @@ impl QueueState {
             is_recovered: false,
             unread: VecDeque::new(),
             late_arrivals: HashSet::new(),
+            misrouted: BTreeSet::new(),
             fresh: HashMap::new(),
             fresh_since: VecDeque::new(),
             ahead: HashMap::new(),
@@ -110,9 +113,9 @@ impl QueueState {
     /// Removes all jobs of a message, and returns their recipients. Gathered failures are forgotten,
     /// and their recipients count as untried. Returns `None` if an attempt or a report is running.
     pub(super) fn remove_message(&mut self, message: &Message, now: Instant) -> Option<Vec<u32>> {
-        let (id, destinations) = (message.id, message.envelope.by_destination(|_| true));
+        let (id, destinations) = (message.id, message.envelope.possible_destinations());
         let is_running =
-            |(to, _): &(_, _)| self.schedule.jobs.state(id, to) == Some(JobState::Running);
+            |to: &Destination| self.schedule.jobs.state(id, to) == Some(JobState::Running);
         if destinations.iter().any(is_running)
             || self.gathered.get(&id).is_some_and(Gathered::is_busy)
         {
@@ -121,7 +124,7 @@ impl QueueState {
         self.evict_cached(id);
         let mut removed =
             Vec::from_iter(self.gathered.remove(&id).iter().flat_map(Gathered::recipients));
-        for (destination, _) in &destinations {
+        for destination in &destinations {
             if let Removal::Removed(recipients) = self.schedule.remove(id, destination, now) {
                 removed.extend_from_slice(recipients.as_slice());
             }

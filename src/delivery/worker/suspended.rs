@@ -6,7 +6,7 @@ use std::time::Duration;
 use mxfleet_base::smtp::{Enhanced, Envelope};
 use mxfleet_base::telemetry::delivery_log::{Attempt, Delays, DeliveryLog, Status};
 use mxfleet_spool::EntryId;
-use mxfleet_util::Ticks;
+use mxfleet_util::{Added, Ticks};
 
 use super::Engine;
 use crate::schedule::SuspendedJob;
@@ -55,6 +55,7 @@ pub(super) fn log_suspended(
             envelope,
             recipient: *recipient,
             relay: None,
+            encryption: Added::default(),
             delays: Delays::default(),
             dsn: Enhanced(4, 4, 1),
             status: Status::Deferred,

@@ -170,6 +170,7 @@ fn log_possible_duplicate(
             envelope,
             recipient,
             relay,
+            encryption: Default::default(),
             delays,
             dsn,
             status,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mxfleet_base::smtp::{Destination, Failure, Recipient, Response};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_spool::Queued;
-use mxfleet_state::domains::{Domain, Period};
+use mxfleet_state::domains::{Domain, Period, domain_of_route};
 use mxfleet_state::{Route, State, domain_of};
 use mxfleet_util::UnixTime;
 
@@ -158,7 +158,8 @@ pub(super) fn is_spf_rejection(result: &RecipientResult) -> bool {
 
 /// Returns the standing of a domain's server, and the number of its mailboxes.
 fn standing(view: &State, row: &Domain, now: UnixTime) -> (Standing, usize) {
-    let known = view.recipients().known_local_parts(&row.name, now).take(MAILBOXES_ENOUGH).count();
+    let known = view.recipients().known_local_parts(domain_of_route(&row.name), now);
+    let known = known.take(MAILBOXES_ENOUGH).count();
     let list = view.recipients().list(&row.name);
     let listed = list.map_or(0, |list| list.iter().take(MAILBOXES_ENOUGH).count());
     let standing = match known {

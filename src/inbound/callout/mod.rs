@@ -153,6 +153,11 @@ impl Callout {
         Self { inner }
     }
 
+    /// Returns the destination whose server is asked about `recipient`.
+    fn destination(&self, recipient: &Recipient) -> Destination {
+        recipient.routed(&self.inner.host.cluster.view())
+    }
+
     /// Calls `Router::share_wildcard_queue` for `recipient`, and gives up after
     /// `callout_timeout`.
     pub(crate) async fn share_queue(&self, recipient: &mut Recipient) {
@@ -170,11 +175,11 @@ impl Callout {
     /// random recipient, which may take another callout. Only in that mode can the answer be
     /// [`Answer::AcceptsAll`].
     pub async fn ask(&self, recipient: &Recipient, needs_proof: bool) -> Answer {
-        let key = recipient.key();
+        let (key, to) = (recipient.key(), self.destination(recipient));
         let (result, finding) = match self.cached_result(&key, recipient.domain_or_wildcard()) {
             Some(is_known) => ("cached", Finding::from_known(is_known)),
             None => {
-                let finding = self.verify_with_timeout(recipient, key).await;
+                let finding = self.verify_with_timeout(recipient, key, &to).await;
                 if finding == Finding::Valid {
                     self.try_any_extension(recipient);
                 }
@@ -200,10 +205,11 @@ impl Callout {
     }
 
     /// Returns how the server answers for a random recipient. If no answer is cached, the callout
-    /// uses the domain of the `valid` recipient, because the server may not know other subdomains
-    /// of a wildcard.
+    /// uses the route and the domain of the `valid` recipient, because the server may not know other
+    /// subdomains of a wildcard.
     async fn probe_catch_all(&self, valid: &Recipient) -> Finding {
-        let (host, row) = (&self.inner.host, valid.domain_or_wildcard());
+        let (host, to) = (&self.inner.host, self.destination(valid));
+        let row = &*to.route_name();
         // Read the pending observation before the state, because it is removed once the state has
         // it.
         let (pending, state) = (self.inner.observations.get(row), host.cluster.view());
@@ -216,7 +222,7 @@ impl Callout {
             return Finding::from_known(is_catch_all);
         }
         match valid.with_local_part(&format!("{:016x}-nobody", random_u64())) {
-            Some(random) => self.verify_with_timeout(&random, row.to_owned()).await,
+            Some(random) => self.verify_with_timeout(&random, row.to_owned(), &to).await,
             None => Finding::Unclear,
         }
     }
@@ -248,26 +254,32 @@ impl Callout {
 
     /// Calls [`Self::verify`], but waits at most `callout_timeout`, because a client is waiting.
     /// The callout continues after the timeout.
-    async fn verify_with_timeout(&self, recipient: &Recipient, key: String) -> Finding {
-        let (wait, domain) = (self.inner.host.limits.callout_timeout, recipient.destination());
-        let is_stalled =
-            self.inner.queue.lock().is_stalled(&domain.to_string(), wait, Instant::now());
+    async fn verify_with_timeout(
+        &self,
+        recipient: &Recipient,
+        key: String,
+        to: &Destination,
+    ) -> Finding {
+        let wait = self.inner.host.limits.callout_timeout;
+        let is_stalled = self.inner.queue.lock().is_stalled(&to.to_string(), wait, Instant::now());
         let wait = if is_stalled { Duration::ZERO } else { wait };
-        tokio::time::timeout(wait, self.verify(recipient, key)).await.unwrap_or(Finding::Timeout)
+        tokio::time::timeout(wait, self.verify(recipient, key, to))
+            .await
+            .unwrap_or(Finding::Timeout)
     }
 
-    /// Queues a callout and waits for its result. `key` is the key of the recipient or, for a
-    /// random recipient, the name of the domain's row.
-    async fn verify(&self, recipient: &Recipient, key: String) -> Finding {
+    /// Queues a callout to the server of `to`, and waits for its result. `key` is the key of the
+    /// recipient or, for a random recipient, the name of the route.
+    async fn verify(&self, recipient: &Recipient, key: String, to: &Destination) -> Finding {
         let inner = &self.inner;
-        if (inner.is_failing)(&recipient.destination()) {
+        if (inner.is_failing)(to) {
             return Finding::Unreachable;
         }
-        let queued = inner.queue.lock().push(recipient, key, Instant::now());
+        let queued = inner.queue.lock().push(to, recipient, key, Instant::now());
         let finding = match queued {
             Queued::Waiting { finding, needs_verifier } => {
                 if needs_verifier {
-                    tokio::spawn(verifier::run(Arc::clone(inner), recipient.destination()));
+                    tokio::spawn(verifier::run(Arc::clone(inner), to.clone()));
                 }
                 finding
             }

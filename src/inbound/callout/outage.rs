@@ -107,9 +107,14 @@ impl Outages {
     }
 }
 
-/// Returns the domain or wildcard of a recipient, with its owner. Subdomains share the limit.
-fn whole_domain(recipient: &Recipient) -> Destination {
-    Destination::Relayed(recipient.domain_or_wildcard().into(), recipient.owner)
+/// Returns the destination of a whole route. The subdomains of a wildcard share the limit.
+fn whole_route(to: &Destination) -> Destination {
+    match to {
+        Destination::Subdomain(_, owner) => Destination::Relayed(to.domain().into(), *owner),
+        Destination::Relayed(..) | Destination::Generated(..) | Destination::Second(_) => {
+            to.clone()
+        }
+    }
 }
 
 impl Callout {
@@ -119,19 +124,16 @@ impl Callout {
         let host = &self.inner.host;
         let most = host.cluster.view().settings().get(settings::outage::UNKNOWN_PER_HOUR);
         let most = usize::try_from(most).unwrap_or(usize::MAX);
-        let is_failing = (self.inner.is_failing)(&recipient.destination());
-        let admission = self.inner.outages.lock().admit(
-            &whole_domain(recipient),
-            most,
-            is_failing,
-            Instant::now(),
-        );
+        let to = self.destination(recipient);
+        let is_failing = (self.inner.is_failing)(&to);
+        let admission =
+            self.inner.outages.lock().admit(&whole_route(&to), most, is_failing, Instant::now());
         match admission {
             Admission::Accept => true,
             Admission::Defer => false,
             Admission::Check { since, mut works, is_new } => {
                 if is_new {
-                    tokio::spawn(self.clone().check_server(recipient.clone()));
+                    tokio::spawn(self.clone().check_server(to));
                 }
                 // The check continues after the deadline, so a server that greets slowly delays
                 // only a few recipients.
@@ -145,25 +147,25 @@ impl Callout {
     /// Returns whether this host or the fleet has noticed that the server of a recipient is down.
     pub fn is_down(&self, recipient: &Recipient) -> bool {
         let (inner, now) = (&self.inner, Instant::now());
-        let (cluster, destination) = (&inner.host.cluster, recipient.destination().to_string());
-        let has_failed = inner.outages.lock().is_down(&whole_domain(recipient), now);
+        let (cluster, to) = (&inner.host.cluster, self.destination(recipient));
+        let has_failed = inner.outages.lock().is_down(&whole_route(&to), now);
         has_failed
-            || inner.queue.lock().is_unreachable(&destination, now)
+            || inner.queue.lock().is_unreachable(&to.to_string(), now)
             || cluster
                 .view()
                 .incidents()
-                .is_down(recipient.domain_or_wildcard(), cluster.clock(wall_time()).agreed())
-            || (inner.is_failing)(&recipient.destination())
+                .is_down(&to.route_name(), cluster.clock(wall_time()).agreed())
+            || (inner.is_failing)(&to)
     }
 
-    async fn check_server(self, recipient: Recipient) {
+    async fn check_server(self, to: Destination) {
         let host = &self.inner.host;
         let check =
             ServerCheck { router: host.router.clone(), client: Arc::new(host.client.clone()) };
-        let works = match check.check(&recipient.destination()).await {
+        let works = match check.check(&to).await {
             Finding::Works { .. } | Finding::Greets { .. } => true,
             Finding::Fails(problem) => {
-                let (domain, error) = (recipient.domain_or_wildcard(), problem.reply);
+                let (domain, error) = (to.route_name(), problem.reply);
                 tracing::info!(
                     domain,
                     error,
@@ -172,7 +174,7 @@ impl Callout {
                 false
             }
         };
-        self.inner.outages.lock().finish_check(&whole_domain(&recipient), works, Instant::now());
+        self.inner.outages.lock().finish_check(&whole_route(&to), works, Instant::now());
     }
 }
 

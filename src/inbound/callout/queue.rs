@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use mxfleet_base::smtp::Recipient;
+use mxfleet_base::smtp::{Destination, Recipient};
 use tokio::sync::oneshot;
 
 use super::Finding;
@@ -76,8 +76,14 @@ impl Queue {
     }
 
     /// Adds a callout, or joins the pending callout for the same recipient.
-    pub(super) fn push(&mut self, recipient: &Recipient, key: String, now: Instant) -> Queued {
-        let queue = self.domains.entry(recipient.destination().to_string()).or_default();
+    pub(super) fn push(
+        &mut self,
+        to: &Destination,
+        recipient: &Recipient,
+        key: String,
+        now: Instant,
+    ) -> Queued {
+        let queue = self.domains.entry(to.to_string()).or_default();
         if let Some(why) = queue.pause_at(now) {
             return Queued::Paused(why);
         }

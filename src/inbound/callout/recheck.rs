@@ -141,7 +141,8 @@ impl Callout {
             return;
         }
         let mut queue = self.inner.rechecks.lock();
-        let server = queue.server_of(domain);
+        let server =
+            queue.server_of(state.route_for(domain, &recipient.address.plain_local_part()));
         if !queue.has_room(server, false) {
             return;
         }
@@ -195,7 +196,7 @@ impl Callout {
         if recipient.has_own_mx {
             self.share_queue(&mut recipient).await;
         }
-        let finding = self.verify(&recipient, key.to_owned()).await;
+        let finding = self.verify(&recipient, key.to_owned(), &recipient.routed(&state)).await;
         METRICS.blacklist_rechecks_total.with_label_values(&[finding.as_str()]).inc();
         if finding == Finding::Valid && state.blacklist().is_listed(key, clock::wall_time()) {
             tracing::info!(address, "removed from the blacklist because its server accepts it now");

@@ -13,7 +13,7 @@ fn recipient(n: usize) -> Recipient {
 }
 
 fn ask(queue: &mut Queue, n: usize, now: Instant) -> Queued {
-    queue.push(&recipient(n), recipient(n).key(), now)
+    queue.push(&recipient(n).destination(), &recipient(n), recipient(n).key(), now)
 }
 
 #[test]

@@ -65,10 +65,17 @@ impl Verifier {
             && state.is_unknown_recipient_reply(recipient.domain_or_wildcard(), &reply);
         let finding =
             if finding == Finding::Unclear && is_declared { Finding::Unknown } else { finding };
+        // What a server says about a mailbox that has left it counts for nothing.
+        let is_random = key == self.destination.route_name();
+        let is_second =
+            self.destination.has_on_second_route(&self.inner.host.cluster.view(), recipient);
+        if !is_random && is_second != self.destination.is_second() {
+            return self.inner.queue.lock().finish(&self.domain, key, Finding::Unclear);
+        }
         let (is_known, at) = (finding.is_known(), clock::wall_time());
         // An unclear reply is recorded to show operators why a recipient is still blacklisted.
         let explains = || finding == Finding::Unclear && state.blacklist().is_listed(key, at);
-        let observation = if key == recipient.domain_or_wildcard() {
+        let observation = if is_random {
             METRICS.callouts_total.with_label_values(&["random"]).inc();
             is_known.map(|is_catch_all| RecipientObservation::CatchAll {
                 domain: key.to_owned(),

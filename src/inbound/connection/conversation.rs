@@ -110,7 +110,7 @@ pub(super) struct Conversation<'a, 'p, 't, S, I: Intake> {
     pub(super) input: BytesMut,
     /// The number of bytes to make room for in the next socket read.
     input_bytes: usize,
-    is_tls_offered: bool,
+    pub(super) is_tls_offered: bool,
     lines: LineReader,
     pub(super) out: ReplyBuffer,
     pub(super) session: Session,

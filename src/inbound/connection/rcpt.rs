@@ -57,6 +57,12 @@ where
     /// Decides whether the recipient exists, as far as the fleet or the customer's server knows.
     async fn decide(&mut self, to: &mut Recipient) -> Result<Decision, End> {
         let policy = &self.inbound.policy;
+        // This comes first, so that such a client causes no callout and learns nothing about `to`.
+        if !self.session.is_secured()
+            && let Some(refusal) = policy.refuse_plaintext(to, self.is_tls_offered)
+        {
+            return Ok(refusal);
+        }
         let mut decision = policy.rcpt(self.session.sender(), to, wall_time());
         if to.has_own_mx && matches!(decision, Decision::Accept | Decision::Callout) {
             // The future is boxed because it is large and few sessions need it.

@@ -4,6 +4,7 @@
 //! `jane`, so nothing that is known about an extension is ever held against its mailbox.
 
 use mxfleet_base::smtp::Recipient;
+use mxfleet_state::domains::Domain;
 use mxfleet_state::recipients::{RecipientList, Verification};
 use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
@@ -20,9 +21,18 @@ impl CheckInput<'_> {
         recipient_list(self.state, self.to)
     }
 
-    /// Returns whether `list` has the recipient, with or without its extension.
+    /// Returns the row of the recipient's route.
+    pub(super) fn route(&self) -> Option<&Domain> {
+        Some(self.state.route_for(self.row?, &self.to.address.plain_local_part()))
+    }
+
+    /// Returns whether `list` has the recipient, with or without its extension. A recipient on the
+    /// second route counts, because the list is usually an export of the first server.
     pub(super) fn is_on(&self, list: &RecipientList) -> bool {
+        let second =
+            || self.state.recipients().list(&self.route().filter(|it| it.is_second_route())?.name);
         list.accepts(&list::list_key(&self.to.address), self.delimiters())
+            || second().is_some_and(|second| !second.has("*"))
     }
 
     pub(super) fn is_mailbox_blacklisted(&self) -> bool {

@@ -88,13 +88,13 @@ impl GuessLimiter {
     /// that defers it. `is_known` means that `client` is a known sender.
     pub(super) fn admit_or_defer(
         &self,
-        to: &Recipient,
+        (to, destination): (&Recipient, &Destination),
         (client, is_known): (IpAddr, bool),
         pending: &mut Vec<PendingGuess>,
         now: Instant,
     ) -> Option<Reply> {
         let share: ShareKey = (to.domain_or_wildcard().into(), is_known);
-        if self.take(to, &share, client, now) {
+        if self.take(destination, &share, client, now) {
             *self.pending.lock().entry(share.clone()).or_default() += 1;
             pending.push(PendingGuess { counts: Arc::clone(&self.pending), share });
             return None;
@@ -112,8 +112,8 @@ impl GuessLimiter {
 
     /// Returns whether `share` has room for another unknown recipient, or else takes one from the
     /// client's allowance if any is left.
-    fn take(&self, to: &Recipient, share: &ShareKey, client: IpAddr, now: Instant) -> bool {
-        let (queued, (domain, is_known)) = ((self.queued)(&to.destination()), share);
+    fn take(&self, to: &Destination, share: &ShareKey, client: IpAddr, now: Instant) -> bool {
+        let (queued, (domain, is_known)) = ((self.queued)(to), share);
         let pending = self.pending.lock().get(share).copied().unwrap_or(0);
         let queued_max = self.queued_max.saturating_mul(if *is_known { 2 } else { 1 });
         if queued < queued_max && pending < PENDING_MAX {
@@ -154,6 +154,7 @@ mod tests {
     ) -> Vec<PendingGuess> {
         let (to, mut pending) = (&envelope(&[to]).recipients[0], Vec::new());
         let client = ([192, 0, site, 1].into(), is_known);
+        let to = (to, &to.destination());
         (0..MANY).for_each(|_| _ = guesses.admit_or_defer(to, client, &mut pending, now));
         pending
     }

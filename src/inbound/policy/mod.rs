@@ -44,6 +44,8 @@ use crate::callout::Callout;
 /// The part of a domain's message size limit that is reserved for the header fields that this relay
 /// adds.
 const OWN_FIELDS_BYTES: u64 = 1024;
+/// The name of the check that refuses mail without TLS.
+const REQUIRE_TLS: &str = "require_tls";
 
 /// The decision about one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,9 +87,14 @@ impl ExplainedDecision {
         }
     }
 
-    /// Returns the domain row whose route and options apply, which is never an alias.
+    /// Returns the domain row whose options apply, which is never an alias.
     pub fn row(&self) -> Option<&Domain> {
         self.state.domains().get(self.recipient.domain_or_wildcard())
+    }
+
+    /// Returns the row of the route that the mail would take.
+    pub fn route(&self) -> Option<&Domain> {
+        Some(self.state.route_for(self.row()?, &self.recipient.address.plain_local_part()))
     }
 }
 
@@ -225,9 +232,31 @@ impl Policy {
         let is_unknown = input.is_unknown(self.callout.as_ref());
         to.is_unknown = is_unknown;
         let guesses = self.guesses.as_ref().filter(|_| is_unknown)?;
-        let reply = guesses.admit_or_defer(to, client, pending, Instant::now())?;
+        let reply =
+            guesses.admit_or_defer((to, &to.routed(&state)), client, pending, Instant::now())?;
         METRICS.policy_decisions_total.with_label_values(&[GUESSES, "reject"]).inc();
         Some(reply)
+    }
+
+    /// Decides about a recipient whose client does not use TLS, if its domain requires that.
+    /// `postmaster` is exempt, so that a sender can ask for help (RFC 5321 section 4.5.1).
+    pub(crate) fn refuse_plaintext(&self, to: &Recipient, offers_tls: bool) -> Option<Decision> {
+        let is_required = self.view.state().domains().options(to.domain_or_wildcard()).require_tls;
+        if !is_required || to.address.is_postmaster() {
+            return None;
+        }
+        METRICS.policy_decisions_total.with_label_values(&[REQUIRE_TLS, "reject"]).inc();
+        // The replies are those of RFC 3207 section 4. Our own settings and faults bounce no mail.
+        let address = to.given_address();
+        let reply = if !offers_tls {
+            let text = format!("<{address}>: TLS is required, but not offered to this client");
+            Reply::new(454, Enhanced(4, 7, 0), text)
+        } else if !self.view.is_current() {
+            checks::try_later(address)
+        } else {
+            Reply::new(530, Enhanced(5, 7, 0), "Must issue a STARTTLS command first")
+        };
+        Some(Decision::Reject { reply, check: REQUIRE_TLS })
     }
 
     /// Returns the domains that are under a dictionary attack, sorted by name.

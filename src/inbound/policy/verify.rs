@@ -67,10 +67,10 @@ impl CheckInput<'_> {
         self.recipient_list().filter(|list| !list.has("*")).map(|list| self.is_on(list))
     }
 
-    /// Returns whether the domain's server accepts any recipient, or `None` if no callout has
+    /// Returns whether the recipient's server accepts any recipient, or `None` if no callout has
     /// tested that.
     pub(super) fn catch_all(&self) -> Option<bool> {
-        self.state.recipients().is_catch_all(self.to.domain_or_wildcard(), self.clock.latest())
+        self.state.recipients().is_catch_all(&self.route()?.name, self.clock.latest())
     }
 
     /// Returns whether there is no evidence that a customer's recipient exists. VERP domains are

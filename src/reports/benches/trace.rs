@@ -156,6 +156,7 @@ fn deliver(trace: &Trace, number: u64) {
     trace.accepted(&Acceptance { id: &id, envelope: &envelope, bytes: 4096 });
     trace.attempted(&Attempt {
         failed_at: None,
+        encryption: Default::default(),
         is_unknown_user: false,
         duplicate: None,
         failure: None,

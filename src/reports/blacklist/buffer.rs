@@ -31,8 +31,8 @@ pub(super) struct Buffer {
 impl Buffer {
     /// Appends an event. Beyond `waiting_max`, drops the oldest event that is not in the batch.
     pub(super) fn push(&mut self, event: RecipientEvent, waiting_max: usize) {
-        if let RecipientEvent::Rejected { address, .. } = &event {
-            *self.rejections.entry(address.clone()).or_default() += 1;
+        if let RecipientEvent::Rejected { .. } = &event {
+            *self.rejections.entry(event.key().into_owned()).or_default() += 1;
         }
         self.waiting.push_back(event);
         if self.waiting.len() > waiting_max
@@ -77,7 +77,8 @@ impl Buffer {
 
     /// Subtracts an event that has left the buffer from `rejections`.
     fn forget(&mut self, event: &RecipientEvent) {
-        let RecipientEvent::Rejected { address, .. } = event else { return };
+        let RecipientEvent::Rejected { .. } = event else { return };
+        let address = &*event.key();
         if let Some(count) = self.rejections.get_mut(address) {
             *count -= 1;
             if *count == 0 {

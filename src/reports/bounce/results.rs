@@ -83,7 +83,11 @@ impl ResultReporter {
         // The time must be correct, because the fleet recognizes a repeated rejection by the order
         // of timestamps.
         let now = self.notifier.cluster.corrected_time(wall_time());
-        let key = self.blacklist.rejected_key(&view, to, now);
+        let mut key = self.blacklist.rejected_key(&view, to, now);
+        // The fleet ignores the rejection if the mailbox has left this route by then.
+        if domain.row(&view)?.is_second_route() {
+            key = format!("{}@{}", key.rsplit_once('@')?.0, domain.domain());
+        }
         self.blacklist.observations().verify(to, CalloutTrigger::Rejection);
         Some(blacklist::rejection(attempt.id, key, now, &failure.text, domain.stamp(&view)))
     }

@@ -175,6 +175,10 @@ pub enum Measure {
     /// The number of failed recipients that were queued again later. They are counted at the time
     /// of their failure, which they take back.
     Requeued,
+    /// The number of accepted recipients whose client used TLS, or did not.
+    Received { is_encrypted: bool },
+    /// The number of delivered recipients whose server was reached with TLS, or without.
+    Sent { is_encrypted: bool },
 }
 
 impl Measure {
@@ -189,6 +193,8 @@ impl Measure {
             Self::Removed => 6,
             Self::Rejected(reason) => 7 + reason as usize,
             Self::Requeued => 13,
+            Self::Received { is_encrypted } => 14 + usize::from(is_encrypted),
+            Self::Sent { is_encrypted } => 16 + usize::from(is_encrypted),
         }
     }
 }
@@ -210,6 +216,10 @@ pub(super) const COLUMNS: &[(&str, u16)] = &[
     ("temporary", 0),
     ("other", 0),
     ("requeued", 19),
+    ("received_plain", 19),
+    ("received_tls", 19),
+    ("sent_plain", 19),
+    ("sent_tls", 19),
 ];
 
 /// One number for each of the [`Measure`]s.

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use mxfleet_base::smtp::Recipient;
 use mxfleet_base::smtp::address::domain_to_ascii;
+use mxfleet_base::smtp::{Envelope, Recipient};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
@@ -97,12 +97,19 @@ fn counted_domain<'a>(state: &'a State, to: &'a Recipient) -> Option<(&'a str, O
     Some((alias.map_or(to.domain_or_wildcard(), |alias| &alias.name), to.owner?))
 }
 
+/// Returns what one accepted recipient of a message counts.
+fn received(envelope: &Envelope) -> Values {
+    let mut values = Values::of(Measure::Accepted, 1);
+    values.add(&Values::of(Measure::Received { is_encrypted: envelope.origin.tls.is_some() }, 1));
+    values
+}
+
 impl Observer for Tally {
     fn accepted(&self, acceptance: &Acceptance<'_>) {
         if !acceptance.envelope.is_generated() && acceptance.envelope.requeued_from.is_none() {
-            let state = self.view.state();
+            let (state, values) = (self.view.state(), received(acceptance.envelope));
             for to in &acceptance.envelope.recipients {
-                self.count(counted_domain(&state, to), Measure::Accepted);
+                self.add(counted_domain(&state, to), wall_time(), values);
             }
         }
     }
@@ -113,20 +120,24 @@ impl Observer for Tally {
     fn attempted(&self, attempt: &Attempt<'_>) {
         let (envelope, now) = (attempt.envelope, wall_time());
         let is_release = envelope.quarantined.is_some() && envelope.requeued_from.is_none();
-        let (measure, at) = match attempt.status {
+        let one = |measure| Values::of(measure, 1);
+        let (mut values, at) = match attempt.status {
             // Kept mail was counted when it failed.
             Status::Deferred | Status::Discarded => return,
-            Status::Requeued if is_release => (Measure::Accepted, now),
-            Status::Requeued => (Measure::Requeued, attempt.failed_at.unwrap_or(now).min(now)),
-            Status::Sent => (Measure::Delivered, now),
-            Status::Bounced | Status::Failed => (Measure::Failed, now),
-            Status::Removed => (Measure::Removed, now),
+            Status::Requeued if is_release => (received(envelope), now),
+            Status::Requeued => (one(Measure::Requeued), attempt.failed_at.unwrap_or(now).min(now)),
+            Status::Sent => (one(Measure::Delivered), now),
+            Status::Bounced | Status::Failed => (one(Measure::Failed), now),
+            Status::Removed => (one(Measure::Removed), now),
         };
+        if let Some(sent) = attempt.encryption.get().filter(|_| attempt.status == Status::Sent) {
+            values.add(&one(Measure::Sent { is_encrypted: sent.tls.is_some() }));
+        }
         if envelope.is_generated() {
             return;
         }
         let (to, state) = (envelope.recipients.get(attempt.recipient as usize), self.view.state());
-        self.add(to.and_then(|to| counted_domain(&state, to)), at, Values::of(measure, 1));
+        self.add(to.and_then(|to| counted_domain(&state, to)), at, values);
     }
 
     fn counted(&self, rejection: &Rejection<'_>) {

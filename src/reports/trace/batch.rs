@@ -41,6 +41,7 @@ pub(super) struct AttemptResult {
     pub(super) outcome: TraceStatus,
     /// The status code and the kind of failure, as packed by [`value::result_code`].
     pub(super) code: i64,
+    /// The server and the encryption of the connection, as packed by [`value::encode_server`].
     pub(super) server: Option<String>,
     pub(super) reply: String,
     /// If this result stands for several attempts, the time of the first attempt and their number.

@@ -110,12 +110,14 @@ fn decode_display_name(name: &str) -> String {
 
 fn attempt(row: &Row<'_>, start_us: u64) -> rusqlite::Result<PastAttempt> {
     let time = |ms: u64| start_us + ms * 1000;
+    let (server, encryption) = value::decode_server(row.get_ref(4)?.as_str_or_null()?);
     Ok(PastAttempt {
         first_us: time(row.get(0)?),
         last_us: time(row.get(1)?),
         count: row.get(2)?,
         status: outcome(row)?,
-        server: row.get(4)?,
+        server,
+        encryption,
         reply: row.get::<_, Option<String>>(5)?.unwrap_or_default(),
         possible_duplicate: value::duplicate_of(row.get(6)?),
         failure: row.get::<_, Option<i64>>(6)?.and_then(value::failure_of),

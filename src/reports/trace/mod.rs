@@ -310,7 +310,9 @@ impl Observer for Trace {
                 code: value::result_code(attempt.dsn, attempt.failure)
                     + value::duplicate_code(attempt.duplicate),
                 repeated: None,
-                server: attempt.relay.map(str::to_owned),
+                server: attempt
+                    .relay
+                    .map(|it| value::encode_server(it, attempt.encryption.get().copied())),
                 reply: record::truncate_reply(attempt.reply),
             },
         };

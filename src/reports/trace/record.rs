@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use mxfleet_base::smtp::{DsnKind, FailureKind};
 use mxfleet_base::system::clock::format_exact_time;
-use mxfleet_base::telemetry::delivery_log::{DuplicateCause, Status};
+use mxfleet_base::telemetry::delivery_log::{DuplicateCause, Encryption, Status};
 use mxfleet_state::OwnerId;
 use mxfleet_util::json_time::Rfc3339;
 use mxfleet_util::{UnixTime, json_time};
@@ -368,6 +368,9 @@ pub struct PastAttempt {
     pub failure: Option<FailureKind>,
     /// Why the recipient may receive the message twice.
     pub possible_duplicate: Option<DuplicateCause>,
+    /// How the connection was encrypted; `null` if no server answered, or that was not recorded.
+    #[serde(default)]
+    pub encryption: Option<Encryption>,
 }
 
 /// Cuts `reply` to the length that the trace stores.

@@ -72,6 +72,7 @@ impl World {
     ) {
         self.trace.attempted(&Attempt {
             failed_at: None,
+            encryption: Default::default(),
             is_unknown_user: reply.starts_with("550 5.1.1"),
             duplicate: None,
             failure: None,

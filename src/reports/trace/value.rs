@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use mxfleet_base::smtp::address::domain_to_ascii;
 use mxfleet_base::smtp::{Cause, DsnKind, Enhanced, FailureKind, Stage};
-use mxfleet_base::telemetry::delivery_log::DuplicateCause;
+use mxfleet_base::telemetry::delivery_log::{DuplicateCause, Encryption};
 use mxfleet_state::OwnerId;
 
 /// The placeholder for an erased address. Databases add the row ID, as in `(erased 42)`.
@@ -136,6 +136,24 @@ pub(super) fn failure_of(code: i64) -> Option<FailureKind> {
     let kind = code % DUPLICATE_MULTIPLIER / 10_000_000;
     let stage = Stage::from_number(u8::try_from(kind / 100 - 1).ok()?)?;
     Some(FailureKind { stage, cause: Cause::from_number(u8::try_from(kind % 100).ok()?)? })
+}
+
+/// The word for a connection without TLS in a stored server.
+const NO_TLS: &str = "none";
+
+/// Packs a server with the TLS version and the verified name of its connection, none of which has a
+/// space. They rarely change, so together they take one row of the table `word`.
+pub(super) fn encode_server(relay: &str, encryption: Option<&Encryption>) -> String {
+    let tls = encryption.map(|it| it.tls.as_deref().unwrap_or(NO_TLS));
+    let words = [Some(relay), tls, encryption.and_then(|it| it.verified_as.as_deref())];
+    Vec::from_iter(words.into_iter().flatten()).join(" ")
+}
+
+/// Unpacks a server. Records from before cluster version 19 have no encryption.
+pub(super) fn decode_server(stored: Option<&str>) -> (Option<String>, Option<Encryption>) {
+    let mut words = stored.iter().flat_map(|text| text.split(' ')).map(str::to_owned);
+    let (relay, tls, verified_as) = (words.next(), words.next(), words.next());
+    (relay, tls.map(|tls| Encryption { tls: (tls != NO_TLS).then_some(tls), verified_as }))
 }
 
 #[cfg(test)]

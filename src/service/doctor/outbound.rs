@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use mxfleet_base::authentication::Client;
 use mxfleet_base::smtp::authentication::Finding;
-use mxfleet_base::smtp::{Address, Destination};
+use mxfleet_base::smtp::{Address, Destination, Recipient};
 use mxfleet_delivery::route::RouteFailure;
 use mxfleet_reports::signing;
-use mxfleet_state::domains::{Domain, Proof};
+use mxfleet_state::domains::{Domain, Proof, route_label};
 use mxfleet_state::{Route, State, domain_of, settings};
 use tokio::time::sleep;
 
@@ -138,6 +138,7 @@ async fn check_role_addresses(parts: &Parts, state: &State) -> Vec<Problem> {
     }
     let check = async |address: &str| {
         let to = Destination::Generated(domain_of(address).to_ascii_lowercase().into(), None);
+        let to = to.for_recipient(state, &Recipient::new(Address::parse(address, true).ok()?));
         let why = parts.host.router.hops(&to).await.err()?;
         Some(problem(format!("mail to role addresses cannot reach {address}: {why}")))
     };
@@ -153,13 +154,13 @@ async fn check_routes(parts: &Parts, state: &State) -> Examination {
         Route::Mx => !row.name.starts_with('*'),
         Route::Servers(_) | Route::MxOf { .. } => seen.insert(row.route.to_string()),
     };
-    let names: Vec<String> =
-        state.domains().iter().filter(is_new).map(|row| row.name.clone()).collect();
+    let routes = state.domains().iter().flat_map(|row| state.domains().own_routes(row));
+    let names: Vec<String> = routes.filter(is_new).map(|row| row.name.clone()).collect();
     let (total, mut checked, mut forbidden) = (names.len(), 0, Vec::new());
     let look = |name: String| async move {
         let why = parts.host.router.hops(&Destination::for_domain(state, &name)).await.err();
         let why = why.filter(RouteFailure::is_forbidden)?.for_operators();
-        Some(format!("it cannot deliver mail for {name}: {why}"))
+        Some(format!("it cannot deliver mail for {}: {why}", route_label(&name)))
     };
     let lookups = stream::iter(names).map(look).buffer_unordered(LOOKUPS_MAX);
     let mut lookups = pin!(lookups.take_until(sleep(CHECK_TIMEOUT)));

@@ -38,7 +38,8 @@ fn recovered_domains(state: &State, customer: &str) -> Vec<(Period, UnixTime)> {
         let is_covered = is_recent || notified.domains.contains_key(&row.name);
         (is_covered && last.ended_at.is_some()).then(|| (row.period(), last.began_at))
     };
-    state.domains().of_customer(customer).filter_map(recovered).collect()
+    let rows = state.domains().of_customer(customer);
+    rows.flat_map(|row| state.domains().own_routes(row)).filter_map(recovered).collect()
 }
 
 impl AftermathHandler {

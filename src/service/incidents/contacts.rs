@@ -4,9 +4,11 @@
 use mxfleet_base::smtp::Address;
 use mxfleet_inbound::policy::contacts::contacts;
 use mxfleet_state::customers::Customer;
+use mxfleet_state::domains::Domain;
 use mxfleet_state::{Route, State};
 
-/// Returns the contacts of `customer` whose mail does not go to the servers of `domains`.
+/// Returns the contacts of `customer` whose mail does not go to the servers of the routes with the
+/// names `domains`.
 pub(super) fn contacts_outside<'a>(
     state: &State,
     customer: &Customer,
@@ -14,12 +16,17 @@ pub(super) fn contacts_outside<'a>(
 ) -> Vec<Address> {
     // Only the customer's own domains count. Another customer could add the domain of a contact
     // just to suppress the notification.
-    let row = |domain: &str| state.target_of(domain).filter(|row| row.customer == customer.id);
-    let is_behind = |contact: &Address, domain: &str| {
-        let is_shared = row(contact.domain()).zip(row(domain)).is_some_and(|(here, there)| {
-            here.name == there.name || (here.route != Route::Mx && here.route == there.route)
-        });
-        contact.domain() == domain || is_shared
+    let own = |row: &&Domain| row.customer == customer.id;
+    let is_behind = |contact: &Address, name: &str| {
+        let here = state.target_of(contact.domain()).filter(own);
+        let here = here.map(|row| state.route_for(row, &contact.plain_local_part()));
+        let there = state.route_of(name).map(|row| state.domains().target(row)).filter(own);
+        match here.zip(there) {
+            Some((here, there)) => {
+                here.name == there.name || (here.route != Route::Mx && here.route == there.route)
+            }
+            None => contact.domain() == name,
+        }
     };
     let mut found = contacts(customer);
     found.retain(|contact| !domains.clone().any(|domain| is_behind(contact, domain)));
@@ -30,8 +37,9 @@ pub(super) fn contacts_outside<'a>(
 /// servers fail.
 pub fn unreachable_warning(state: &State, customer: &str) -> Option<String> {
     let row = state.customers().get(customer)?;
-    let domains = state.domains().of_customer(customer).map(|domain| domain.name.as_str());
-    let domains: Vec<&str> = domains.collect();
+    let routes =
+        state.domains().of_customer(customer).flat_map(|it| state.domains().own_routes(it));
+    let domains: Vec<&str> = routes.map(|route| route.name.as_str()).collect();
     if !contacts_outside(state, row, &domains.iter().copied()).is_empty() {
         return None;
     }

@@ -40,7 +40,7 @@ pub(super) fn incidents_to_notify<'a>(
     let mut new: BTreeMap<&str, Vec<Incident<'_>>> = BTreeMap::new();
     for incident in state.incidents().open(agreed) {
         let is_known =
-            || state.incidents().last_notice(incident.domain) >= Some(first_notice(&incident));
+            || state.incidents().last_notice(&incident.route.name) >= Some(first_notice(&incident));
         // Customers are not notified of problems that our hosts cause. The operators must repair
         // those.
         if incident.cause != Cause::Host && !is_known() {
@@ -85,7 +85,7 @@ pub(super) fn incidents_to_remind(
             && expires_within(&incident, 2)
             && state
                 .incidents()
-                .last_notice(incident.domain)
+                .last_notice(&incident.route.name)
                 .is_some_and(|last| last < IncidentNotice::Reminder)
         {
             old.entry(incident.customer).or_default().push(incident);
@@ -115,7 +115,7 @@ pub(super) fn ends_to_notify(
 
 /// Returns whether `customer` still has a domain of whose incident it was notified.
 pub(super) fn owns(state: &State, customer: &str, domain: &str) -> bool {
-    state.domains().get(domain).is_some_and(|row| row.customer == customer)
+    state.domains().route(domain).is_some_and(|row| row.customer == customer)
 }
 
 /// The time at which each notified incident was first seen to have ended, by domain.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use mxfleet_state::State;
 use mxfleet_state::customers::Customer;
+use mxfleet_state::domains::route_label;
 use mxfleet_state::incidents::{Cause, Incident, ProblemKind};
 use mxfleet_util::duration::spell_duration;
 
@@ -30,6 +31,7 @@ pub fn incident_started(
     let lifetime = lifetimes.min().unwrap_or_default();
     let listed = incidents.iter().take(DOMAINS_MAX).map(|incident| variables::Incident {
         domain: incident.domain.to_owned(),
+        second_route: incident.route.is_second_route().then(|| incident.route.route.to_string()),
         problem: incident.kind.as_str(),
         since: Time(incident.since),
         details: incident.reply.to_owned(),
@@ -71,7 +73,7 @@ pub(super) fn incident_ended(
         pending: mail.pending,
         kept: mail.kept,
         is_partial,
-        domains: domains.iter().take(DOMAINS_MAX).cloned().collect(),
+        domains: domains.iter().take(DOMAINS_MAX).map(|name| route_label(name).into()).collect(),
         more_domains: domains.len().saturating_sub(DOMAINS_MAX),
     };
     let sent_at = notifications.sent_at.last().copied().unwrap_or_default();

@@ -87,14 +87,14 @@ impl IncidentNotifier {
         let (Some(row), Some(first)) = (state.customers().get(customer), incidents.first()) else {
             return;
         };
-        let (domain, reply) = (first.domain, first.reply);
-        let to = contacts_outside(state, row, &incidents.iter().map(|incident| incident.domain));
+        let (domain, reply) = (&first.route.name, first.reply);
+        let to = contacts_outside(state, row, &incidents.iter().map(|it| it.route.name.as_str()));
         let draft = notification::incident_started(state, row, incidents, is_reminder);
         if self.send(state, customer, &to, draft).await {
             let notice =
                 |one| if is_reminder { IncidentNotice::Reminder } else { first_notice(one) };
             let domains =
-                incidents.iter().map(|one| (one.domain.to_owned(), notice(one))).collect();
+                incidents.iter().map(|one| (one.route.name.clone(), notice(one))).collect();
             tracing::warn!(
                 customer,
                 domain,

@@ -43,7 +43,7 @@ impl ServerProbes {
             self.results.insert(to.clone(), (Instant::now(), finding));
             changed.push(to);
         }
-        changed.iter().map(|to| to.domain().to_owned()).collect()
+        changed.iter().map(Destination::route_name).collect()
     }
 
     /// Discards a failed probe that is older than `age`, so that the server is probed again.

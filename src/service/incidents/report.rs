@@ -175,7 +175,8 @@ fn needs_probe(
 ) -> bool {
     let is_unknown = finding.is_none_or(|it| it.worked_at().is_some_and(|at| at <= incident.since));
     // A probe only connects, so it shows nothing about problems at later steps of the dialog.
-    let own = state.incidents().own_report(host, incident.domain).and_then(|report| report.own);
+    let own =
+        state.incidents().own_report(host, &incident.route.name).and_then(|report| report.own);
     is_unknown
         && (incident.kind.is_unreachable()
             || is_doubted
@@ -211,7 +212,7 @@ pub(super) fn due_reports(
 /// Orders `reports` so that the customers take turns, because a command has only the first ones.
 /// Drops those about further domains of a customer that has its share of the table.
 fn share_reports(state: &State, host: HostId, reports: &mut Vec<ServerReport>) {
-    let owner = |domain: &str| state.domains().get(domain).map(|row| row.owner);
+    let owner = |domain: &str| state.domains().route(domain).map(|row| row.owner);
     let party = |domain: &str| Party::of_mail(owner(domain), Author::Client);
     let mut turns = Ledger::default();
     reports.sort_by_cached_key(|report| {

@@ -51,7 +51,9 @@ impl LocalDelivery for LocalMail {
     fn accepts(&self, destination: &Destination) -> bool {
         match destination {
             Destination::Relayed(domain, _) => self.inbox.notifier.domains.contains(domain),
-            Destination::Subdomain(..) | Destination::Generated(..) => false,
+            Destination::Subdomain(..) | Destination::Generated(..) | Destination::Second(_) => {
+                false
+            }
         }
     }
 

@@ -20,7 +20,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 pub use grade_table::GradeTable;
 pub use limiter::{LimitExceeded, TestLimiter, TestPermit};
 use mxfleet_base::resolver::Dns;
@@ -33,7 +33,7 @@ use mxfleet_delivery::client::{Client, ClientError, Hop, RecipientProbe, Roots};
 use mxfleet_delivery::route::{RouteFailure, Router, resolve};
 use mxfleet_fleet::peers::{QUERY_TIMEOUT, QueryAll, QueryHandler};
 use mxfleet_state::TlsPolicy;
-use mxfleet_state::domains::{Proof, SmtpOptions};
+use mxfleet_state::domains::{Domain, Proof, SmtpOptions};
 pub use report::{Details, Finding, Report, Requester, ServerReport, TestRequest, Tool};
 pub(crate) use reverse_dns::is_private;
 pub use test_message::{NotTested, Obstacle, TestResult};
@@ -110,39 +110,63 @@ impl Prober {
         self.test_timeout + QUERY_TIMEOUT
     }
 
-    /// Tests all servers of a customer's domain concurrently. Dropping the future cancels the
-    /// tests.
+    /// Tests all servers of a customer's domain concurrently, or those of the route of one recipient.
+    /// Dropping the future cancels the tests.
     fn test_domain(&self, request: TestRequest) -> BoxFuture<'_, Result<Report, RouteFailure>> {
         Box::pin(async move {
-            let domain = &request.domain;
-            let servers = self.router.servers(domain).await?.into_iter();
+            let (domain, view) = (&request.domain, self.cluster.view());
+            let not_served = || RouteFailure::NotServed(domain.clone());
             let local_part = request.local_part.as_deref().unwrap_or(POSTMASTER);
-            let view = self.cluster.view();
             let recipient =
-                Address::parse(&format!("{local_part}@{}", tested_domain(domain)), true)
-                    .map_err(|_| RouteFailure::NotServed(domain.clone()))?;
-            let recipient = resolve(&view, recipient).address;
-            let options = view.target_of(domain).map(|row| &row.options);
-            let tls = options.map_or(TlsPolicy::Opportunistic, |options| options.tls.clone());
-            let smtp = options.map(|options| options.smtp()).unwrap_or_default();
-            let look = Arc::new(TestPlan { request, recipient, tls, smtp });
-            let places = servers.flat_map(|server| match server.addresses {
-                Ok(all) => all.into_iter().map(|at| (server.name.clone(), Ok(at))).collect(),
-                Err(why) => vec![(server.name, Err(why))],
-            });
-            let mut looks = JoinSet::new();
-            for (place, (server, address)) in places.take(ADDRESSES_MAX).enumerate() {
-                let (prober, look) = (self.clone(), Arc::clone(&look));
-                looks.spawn(
-                    async move { (place, prober.test_address(server, address, &look).await) },
-                );
+                Address::parse(&format!("{local_part}@{}", tested_domain(domain)), true);
+            let recipient = resolve(&view, recipient.map_err(|_| not_served())?).address;
+            let row = view.target_of(domain).ok_or_else(not_served)?;
+            let routes = match request.local_part {
+                Some(_) => vec![view.route_for(row, &recipient.plain_local_part())],
+                None => view.domains().routes(row).collect(),
+            };
+            let tests = routes.iter().map(|route| self.test_route(route, &request, &recipient));
+            let mut servers = Vec::new();
+            for (route, tested) in routes.iter().zip(join_all(tests).await) {
+                match tested {
+                    Ok(tested) => servers.extend(tested),
+                    Err(why) if routes.len() == 1 => return Err(why),
+                    Err(why) => {
+                        let name = route.route.to_string();
+                        servers.push(ServerReport::untestable(name, &why.to_string()));
+                    }
+                }
             }
-            let mut seen = mxfleet_util::results_of(looks).await;
-            seen.sort_by_key(|(place, _)| *place);
-            let mut servers: Vec<_> = seen.into_iter().map(|(_, seen)| seen).collect();
-            report::downgrade_partial_failures(&mut servers);
             Ok(Report { servers })
         })
+    }
+
+    async fn test_route(
+        &self,
+        route: &Domain,
+        request: &TestRequest,
+        recipient: &Address,
+    ) -> Result<Vec<ServerReport>, RouteFailure> {
+        // The servers of a wildcard depend on the subdomain.
+        let name = if route.is_second_route() { &route.name } else { &request.domain };
+        let servers = self.router.servers(name).await?.into_iter();
+        let (tls, smtp) = (route.options.tls.clone(), route.options.smtp());
+        let (request, recipient) = (request.clone(), recipient.clone());
+        let look = Arc::new(TestPlan { request, recipient, tls, smtp });
+        let places = servers.flat_map(|server| match server.addresses {
+            Ok(all) => all.into_iter().map(|at| (server.name.clone(), Ok(at))).collect(),
+            Err(why) => vec![(server.name, Err(why))],
+        });
+        let mut looks = JoinSet::new();
+        for (place, (server, address)) in places.take(ADDRESSES_MAX).enumerate() {
+            let (prober, look) = (self.clone(), Arc::clone(&look));
+            looks.spawn(async move { (place, prober.test_address(server, address, &look).await) });
+        }
+        let mut seen = mxfleet_util::results_of(looks).await;
+        seen.sort_by_key(|(place, _)| *place);
+        let mut servers: Vec<_> = seen.into_iter().map(|(_, seen)| seen).collect();
+        report::downgrade_partial_failures(&mut servers);
+        Ok(servers)
     }
 
     async fn test_address(

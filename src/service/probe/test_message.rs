@@ -82,10 +82,12 @@ impl Prober {
         let state = self.cluster.view();
         let sender = self.test_sender(&state).await?;
         let recipient = &resolve(&state, recipient.clone()).address;
-        let domain = recipient.domain();
-        let servers = self.router.servers(domain).await;
+        let (domain, local) = (recipient.domain(), recipient.plain_local_part());
+        let route = state.row_of(domain).map(|row| state.route_for(row, &local));
+        let second = route.filter(|route| route.is_second_route());
+        let servers = self.router.servers(second.map_or(domain, |route| &route.name)).await;
         let servers = servers.map_err(|why| NotTested(why.to_string()))?;
-        let options = state.row_of(domain).map(|row| (row.options.tls.clone(), row.options.smtp()));
+        let options = route.map(|row| (row.options.tls.clone(), row.options.smtp()));
         let (tls, smtp) = options.unwrap_or((TlsPolicy::Opportunistic, SmtpOptions::default()));
         let mut result = TestResult {
             sender: sender.to_string(),

@@ -70,6 +70,8 @@ fn charts(stats: &FleetStats) -> Markup {
     let empty = Vec::from_iter(empty.iter().map(|chart| chart.title.to_lowercase()));
     html! {
         div .columns { @for chart in filled { (chart.render()) } }
+        @let parts = total.encrypted_parts();
+        @if !parts.is_empty() { p { "Encrypted with TLS: " (parts.join(", and ")) "." } }
         @if !empty.is_empty() { p .aside { "No mail was " (empty.join(" or ")) " in this period." } }
     }
 }

@@ -50,6 +50,13 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<AttentionRow> {
             {
                 CommonCause::Server(domain.name.clone(), health)
             }
+            (Some(one), _) if one.route.is_second_route() => {
+                CommonCause::Server(one.route.route.to_string(), health)
+            }
+            // Until an incident opens, it is not known which of two routes fails.
+            (None, _) if domain.options.second_route.is_some() => {
+                CommonCause::Server(domain.name.clone(), health)
+            }
             (_, Route::Mx) => CommonCause::Server(domain.name.clone(), health),
             (_, route) => CommonCause::Server(route.to_string(), health),
         };
@@ -106,12 +113,14 @@ fn row(
             PROBLEM_DOMAINS_PATH.to_owned(),
         ),
         (CommonCause::Server(..), [one]) => {
-            (format!("{}: {}", readable(&one.name), health.label()), domain_path(&one.name))
+            let second = incident.is_some_and(|it| it.route.is_second_route());
+            let remark = if second { " (second route)" } else { "" };
+            (format!("{}{remark}: {}", readable(&one.name), health.label()), domain_path(&one.name))
         }
         (CommonCause::Server(route, _), _) => {
             let href = format!(
                 "{PROBLEM_DOMAINS_PATH}&find={}",
-                percent_encode(&first_server(&worst.route))
+                percent_encode(&first_server(&incident.map_or(worst, |it| it.route).route))
             );
             (format!("{route}: {}", health.label()), href)
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use mxfleet_state::State;
 use mxfleet_state::customers::CustomerStatus;
-use mxfleet_state::domains::Domain;
+use mxfleet_state::domains::{Domain, domain_of_route};
 use mxfleet_state::incidents::Incident;
 use mxfleet_state::names::MxStatus;
 use mxfleet_util::AgreedTime;
@@ -51,8 +51,13 @@ impl<'a> DomainHealthIndex<'a> {
     /// Returns the domains whose mail is delayed unexpectedly. Their alias domains are not
     /// included.
     pub(super) fn delayed_domains(&self) -> impl Iterator<Item = &'a Domain> {
-        let names: BTreeSet<_> =
-            self.state.incidents().domains().chain(self.deferred.clone()).collect();
+        let names: BTreeSet<_> = self
+            .state
+            .incidents()
+            .domains()
+            .map(domain_of_route)
+            .chain(self.deferred.clone())
+            .collect();
         let rows = names.into_iter().filter_map(|name| self.state.domains().get(name));
         rows.filter(|domain| self.delivery_health_of(domain) <= Health::Deferred)
     }
@@ -67,6 +72,11 @@ impl<'a> DomainHealthIndex<'a> {
     /// Returns the open incident that gives `domain` the status [`Health::Failing`], if there is
     /// one.
     pub(super) fn incident(&self, domain: &Domain) -> Option<Incident<'a>> {
-        self.state.incidents().of_domain(domain.target_name(), self.now)
+        self.incidents(domain).into_iter().min_by_key(|incident| incident.kind)
+    }
+
+    /// Returns the open incidents of both routes of `domain`.
+    pub(super) fn incidents(&self, domain: &Domain) -> Vec<Incident<'a>> {
+        self.state.incidents().of_routes(domain, self.now)
     }
 }

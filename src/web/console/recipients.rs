@@ -80,6 +80,7 @@ async fn look_up(session: &Session, address: &str) -> Result<Markup, ApiError> {
             (verdict(address, &entry, &explained))
             div .actions {
                 (remedy(session, address, &explained))
+                (move_button(session, address, &explained))
                 @if session.caller.may_call(&remove) { (buttons(address, &entry, &explained)) }
                 a .button .quiet href={ "/mail?to=" (percent_encode(address)) } { "Search mail" }
                 (kept_mail_link(address, &failed.result))
@@ -143,11 +144,39 @@ fn add_to_list_call(session: &Session, explained: &Explanation) -> Option<Call> 
     let (local, _) = explained.recipient.as_deref()?.rsplit_once('@')?;
     let target = domain.alias_of().filter(|_| state.recipients().list(&domain.name).is_none());
     let (name, add) = (target.unwrap_or(&domain.name).to_owned(), vec![local.to_owned()]);
-    let call = DomainCall::Recipients { name, add, remove: vec![], entries: None, force: false };
+    let call = DomainCall::Recipients {
+        name,
+        add,
+        remove: vec![],
+        entries: None,
+        force: false,
+        second: false,
+    };
     // Never add a local part with `*` or `#`: in a recipient list, `*` would admit other recipients
     // too, and `#` begins a comment.
     (explained.check == "recipient_list" && !local.contains(['*', '#']))
         .then_some(Call::Domain(call))
+}
+
+/// Renders the button that moves a mailbox to the other route of its domain, if that has two.
+fn move_button(session: &Session, address: &str, explained: &Explanation) -> Markup {
+    let is_second = explained.is_second_route;
+    let call = move_call(session, explained, !is_second);
+    html! {
+        @if call.is_some_and(|call| session.caller.may_call(&call)) {
+            @if is_second { (button(address, "first", "Move to the first route")) }
+            @else { (button(address, "second", "Move to the second route")) }
+        }
+    }
+}
+
+/// Returns the call that moves the mailbox of a recipient to the second route, or to the first.
+fn move_call(session: &Session, explained: &Explanation, to_second: bool) -> Option<Call> {
+    let state = &session.fleet.state;
+    let row = state.target_of(explained.domain.as_deref()?)?;
+    let (local, _) = explained.recipient.as_deref()?.rsplit_once('@')?;
+    row.options.second_route.as_ref().filter(|_| !local.contains(['*', '#']))?;
+    Some(Call::Domain(DomainCall::move_mailboxes(&row.name, vec![local.to_owned()], to_second)))
 }
 
 fn verdict(address: &str, entry: &BlacklistEntryRow, explained: &Explanation) -> Markup {
@@ -172,7 +201,8 @@ fn verdict(address: &str, entry: &BlacklistEntryRow, explained: &Explanation) ->
         (properties(&[
             ("Our reply", html! { (explained.reply) }),
             ("Domain", explained.domain.as_deref().map(domain_link).unwrap_or_default()),
-            ("Route", html! { (explained.route.as_deref().unwrap_or_default()) }),
+            ("Route", html! { (explained.route_text().unwrap_or_default()) }),
+            ("TLS", html! { @if explained.requires_tls { "required from the client" } }),
             ("Blacklist", blacklist),
             ("Entry that applies", html! { @if is_other_entry { (readable(&entry.address)) } }),
         ]))
@@ -207,8 +237,8 @@ struct ActionForm {
     action: String,
 }
 
-/// Handles `POST /recipients`: changes the recipient's blacklist entry, or adds it to the recipient
-/// list.
+/// Handles `POST /recipients`: changes the recipient's blacklist entry or route, or adds it to the
+/// recipient list.
 async fn change(session: Session, request: Request) -> PageResult {
     let ActionForm { address, action } = session.parse_form(request).await?;
     let path = format!("/recipients?address={}", percent_encode(&address));
@@ -217,6 +247,10 @@ async fn change(session: Session, request: Request) -> PageResult {
         "list" => (
             add_to_list_call(&session, &session.call(explain_call(&address)).await?),
             "The address was added to the recipient list.",
+        ),
+        route @ ("first" | "second") => (
+            move_call(&session, &session.call(explain_call(&address)).await?, route == "second"),
+            "The mailbox has moved, and its queued mail follows.",
         ),
         "allow" => {
             let reason = format!("allowed by {}", session.caller.operator_name());
@@ -234,7 +268,10 @@ async fn change(session: Session, request: Request) -> PageResult {
     };
     let flash = match call {
         Some(call) => Flash::saved(&session.call::<Changed>(call).await?, done),
-        None => Flash::new(Level::Planned, "Nothing has changed: the list no longer rejects it."),
+        None => Flash::new(
+            Level::Planned,
+            "Nothing has changed, because the domain has changed meanwhile.",
+        ),
     };
     Ok(flash.redirect(&path))
 }

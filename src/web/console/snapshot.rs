@@ -14,7 +14,7 @@ use mxfleet_admin::stats::{FleetStats, Period, StatsCall};
 use mxfleet_state::State;
 use mxfleet_state::customers::{Customer, CustomerStatus};
 use mxfleet_state::domains::Domain;
-use mxfleet_state::incidents::Cause;
+use mxfleet_state::incidents::{Cause, Incident};
 use mxfleet_state::names::MxStatus;
 use mxfleet_util::AgreedTime;
 use serde::Deserialize;
@@ -108,16 +108,32 @@ impl FleetSnapshot {
         domain: &Domain,
         is_own: bool,
     ) -> Markup {
-        let (health, incident) = (healths.delivery_health_of(domain), healths.incident(domain));
-        if health > Health::Deferred {
-            return html! {};
+        let (health, incidents) = (healths.delivery_health_of(domain), healths.incidents(domain));
+        html! {
+            @if incidents.is_empty() && health <= Health::Deferred {
+                (self.route_alert(domain, health, None, is_own))
+            }
+            @for one in incidents {
+                (self.route_alert(domain, Health::Failing(one.kind), Some(one), is_own))
+            }
         }
+    }
+
+    fn route_alert(
+        &self,
+        domain: &Domain,
+        health: Health,
+        incident: Option<Incident<'_>>,
+        is_own: bool,
+    ) -> Markup {
+        let second = incident.as_ref().map(|it| it.route).filter(|it| it.is_second_route());
         let queued = self.queued(domain);
         let last = incident.as_ref().map(|one| one.reply).or(queued.and_then(|row| row.reply()));
         let content = html! {
             p {
                 strong {
                     @if is_own { (readable(&domain.name)) } @else { (domain_link(&domain.name)) }
+                    @if let Some(second) = second { ", second route " (second.route) }
                     ": " (health.label())
                 }
                 @if let Some(incident) = &incident { " since " (time(incident.since)) }

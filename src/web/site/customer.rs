@@ -97,6 +97,10 @@ pub(super) fn router() -> Router<SiteState> {
             "/customer/{secret}/senders",
             post(changes::set_sender_rule).get(redirect_to_overview),
         )
+        .route(
+            "/customer/{secret}/mailboxes",
+            post(changes::move_mailboxes).get(redirect_to_overview),
+        )
         .route("/customer/{secret}/end", post(revoke_link).get(confirm_revocation))
         .route("/customer/{secret}/support", get(show_support))
         .route(

@@ -35,6 +35,7 @@ impl World {
         run(&node, &format!("settings set filter.rspamd {}", spam_filter()));
         for domain in ["acme.test", "bolt.test"] {
             node.serve(domain, &server.route());
+            run(&node, &format!("domain set {domain} --second-route {}", server.route()));
         }
         for (user, body, code) in [("full", "x", 250), ("gone", "x", 250), ("jane", "spam", 550)] {
             let to = ["bolt", "acme"].map(|id| format!("{user}@{id}.test"));

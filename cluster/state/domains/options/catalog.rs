@@ -14,6 +14,10 @@ macro_rules! domain_options {
             [value_name = "POLICY"]
             tls: $crate::TlsPolicy = TlsPolicy::Opportunistic, check: pinned_names;
 
+            /// Refuse mail from senders that do not use TLS, except mail to postmaster
+            [value_name = "ON|OFF"]
+            require_tls: bool = false, since: 19;
+
             /// Maximum number of connections from each host to each of the domain's servers;
             /// 0 restores the setting delivery.connections_max
             [value_name = "COUNT"]
@@ -60,6 +64,16 @@ macro_rules! domain_options {
             /// show` has the two DNS records that the customer must add
             [value_name = "MODE"]
             mta_sts: $crate::domains::MtaStsMode = MtaStsMode::Off;
+
+            /// Other servers, for the recipients in `second_recipients`: HOST:PORT,... or
+            /// `mx:NAME[:PORT]`, as in `route`; `default` removes the second route with its list
+            [value_name = "HOST:PORT,...", help_heading = "Second route"]
+            second_route: Option<$crate::Route> = None, check: second_route, since: 19;
+
+            /// TLS to the servers of the second route, as in `tls`; `default` is the policy of `tls`,
+            /// with `require` in place of pinned names
+            [value_name = "POLICY", help_heading = "Second route"]
+            second_tls: Option<$crate::TlsPolicy> = None, check: second_tls, since: 19;
 
             /// Send the address of the original client to the domain's servers with XCLIENT
             [value_name = "ON|OFF", help_heading = "Servers that trust this fleet"]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::OptionValue;
 use crate::route::SERVERS_MAX;
 use crate::settings::Key;
-use crate::{CommandError, Size, TlsPolicy, is_host_name};
+use crate::{CommandError, Route, Size, TlsPolicy, is_host_name};
 
 /// The valid range of `connections_max`. No mail server takes more connections from one client.
 const CONNECTIONS: RangeInclusive<u32> = 1..=1000;
@@ -23,6 +23,16 @@ pub(super) fn pinned_names(tls: &TlsPolicy) -> CheckResult {
     let TlsPolicy::Pinned(names) = tls else { return Ok(()) };
     let holds = (1..=SERVERS_MAX).contains(&names.len()) && names.iter().all(|n| is_host_name(n));
     require(holds, "the pinned names are 1 to 20 host names")
+}
+
+pub(super) fn second_tls(tls: &Option<TlsPolicy>) -> CheckResult {
+    tls.as_ref().map_or(Ok(()), pinned_names)
+}
+
+/// Refuses `mx`. Our advice on MX records follows the first route, and would make such mail loop.
+pub(super) fn second_route(route: &Option<Route>) -> CheckResult {
+    let rule = "a second route cannot be `mx`; name its servers, or write mx:NAME";
+    require(*route != Some(Route::Mx), rule)
 }
 
 pub(super) fn connections(count: &Option<u32>) -> CheckResult {

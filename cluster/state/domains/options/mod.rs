@@ -12,7 +12,9 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub use value::{MtaStsMode, OptionValue, OutageRecipients, ReturnPath, Score, Verify};
 
-use self::limits::{connections, lifetime, like, message_size, pinned_names};
+use self::limits::{
+    connections, lifetime, like, message_size, pinned_names, second_route, second_tls,
+};
 use super::{Extensions, SmtpOptions};
 use crate::settings::{Phrases, blacklist};
 use crate::{CommandError, TlsPolicy};
@@ -130,7 +132,7 @@ mod tests {
     #[test]
     fn each_option_reads_back_what_it_has_stored() {
         let samples = "on off 7 7.25 1500ms 36h require pinned:A.test,b.test dsn,size verp testing \
-                       callout known tag defer";
+                       callout known tag defer mx:a.test";
         for (name, _) in DomainOptions::NAMES {
             let mut differs = false;
             for text in samples.split(' ') {

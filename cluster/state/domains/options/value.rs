@@ -8,7 +8,7 @@ use strum::{Display, VariantArray};
 
 use crate::domains::Extensions;
 use crate::settings::{CopyRule, FilterFailure, FilterMode, Phrases, QuarantineMode};
-use crate::{Size, TlsPolicy, parse_size};
+use crate::{Route, RouteError, Size, TlsPolicy, parse_size};
 
 /// A type that a domain option can have, with its conversions to and from text.
 ///
@@ -126,6 +126,9 @@ option_values! {
     TlsPolicy, Extensions, Phrases => String,
         |text: &str| text.parse::<Self>().map_err(|error| error.to_string()),
         |value: &Self| Some(value.to_string());
+    Option<Route>, Option<TlsPolicy> => String,
+        |text: &str| text.parse().map(Some).map_err(|error: RouteError| error.to_string()),
+        |value: &Self| value.as_ref().map(ToString::to_string);
     Verify, OutageRecipients, MtaStsMode, ReturnPath => String,
         word,
         |value: &Self| Some(value.to_string());

@@ -6,7 +6,8 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::{
-    Acceptance, Attempt, Delays, OmittedRejections, Rejection, Status, Time, truncate_reply,
+    Acceptance, Attempt, Delays, Encryption, OmittedRejections, Rejection, Status, Time,
+    truncate_reply,
 };
 use crate::smtp::{FailureKind, RejectionKind};
 
@@ -65,6 +66,8 @@ fn result_line(attempt: &Attempt<'_>, time: Time) -> String {
         #[serde(skip_serializing_if = "Option::is_none")]
         orig_to: Option<&'a str>,
         relay: Option<&'a str>,
+        #[serde(flatten)]
+        encryption: Option<&'a Encryption>,
         delay: f64,
         delays: [f64; 4],
         dsn: String,
@@ -79,6 +82,7 @@ fn result_line(attempt: &Attempt<'_>, time: Time) -> String {
         to: attempt.to(),
         orig_to: attempt.orig_to(),
         relay: attempt.relay,
+        encryption: attempt.encryption.get().copied(),
         delay: seconds(attempt.delays.total_us()),
         delays: [due_us, queued_us, connect_us, transmit_us].map(seconds),
         dsn: attempt.dsn.to_string(),

@@ -5,7 +5,8 @@ use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
 use super::{
-    Acceptance, Attempt, Escaped, OmittedRejections, Rejection, Seconds, Time, truncate_reply,
+    Acceptance, Attempt, Encryption, Escaped, OmittedRejections, Rejection, Seconds, Time,
+    truncate_reply,
 };
 use crate::smtp::RejectionKind;
 
@@ -62,6 +63,17 @@ impl PostfixFormat {
     pub(super) fn attempt(&self, attempt: &Attempt<'_>, time: Time) -> String {
         let Attempt { id, relay, delays, dsn, status, reply, .. } = attempt;
         let mut line = String::with_capacity(320);
+        // As in Postfix, TLS has a line of its own: log analyzers know no further field in the next.
+        if let Some(Encryption { tls: Some(version), verified_as }) = attempt.encryption.get() {
+            let relay = Escaped(relay.unwrap_or("none"));
+            let trust = if verified_as.is_some() { "Verified" } else { "Untrusted" };
+            self.write_prefix(&mut line, time, "smtp");
+            let _ = write!(line, "{id}: {trust} TLS connection established to {relay}: {version}");
+            let _ = match verified_as {
+                Some(name) => writeln!(line, " with a certificate for {}", Escaped(name)),
+                None => writeln!(line),
+            };
+        }
         // In Postfix, the `error` delivery agent logs results for which no server was reached.
         self.write_prefix(&mut line, time, if relay.is_some() { "smtp" } else { "error" });
         let _ = write!(line, "{id}: to=<{}>, ", Escaped(attempt.to()));

@@ -37,6 +37,7 @@ static ENVELOPE: LazyLock<Arc<Envelope>> = LazyLock::new(|| {
 
 static ATTEMPT: LazyLock<Attempt<'static>> = LazyLock::new(|| Attempt {
     failed_at: None,
+    encryption: Default::default(),
     is_unknown_user: false,
     duplicate: None,
     failure: None,

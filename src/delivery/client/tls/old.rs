@@ -7,7 +7,6 @@ use openssl::error::ErrorStack;
 use openssl::ssl::{
     Ssl, SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions, SslVersion,
 };
-use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_openssl::SslStream;
 
@@ -68,11 +67,4 @@ fn context(ciphers: &str, oldest: SslVersion) -> Result<SslContext, ErrorStack> 
         SslMode::AUTO_RETRY | SslMode::ACCEPT_MOVING_WRITE_BUFFER | SslMode::ENABLE_PARTIAL_WRITE,
     );
     Ok(context.build())
-}
-
-/// Returns the certificate chain that the server sent, beginning with the server's own certificate.
-pub(crate) fn chain(stream: &SslStream<TcpStream>) -> Vec<CertificateDer<'static>> {
-    let chain = stream.ssl().peer_cert_chain();
-    let certificates = chain.into_iter().flatten().filter_map(|one| one.to_der().ok());
-    certificates.map(CertificateDer::from).collect()
 }

@@ -122,10 +122,10 @@ fn jobs_expire_while_they_wait_or_their_destination_fails() {
     let due = world.fresh("well.test", 1)[0];
     assert!(world.schedule.take_expired(|_, _| false, 1000).is_empty());
     let expired = world.schedule.take_expired(|_, id| !(5..10).contains(&id), 1000);
-    let mut ids: Vec<u32> = expired.iter().map(|(_, ticket)| ticket.id).collect();
+    let mut ids: Vec<u32> = expired.iter().map(|ticket| ticket.id).collect();
     ids.sort_unstable();
     assert_eq!(ids, [0, 1, 2, 3, 4, 10], "not {due}, which is about to be tried");
-    for (_, ticket) in expired {
+    for ticket in expired {
         world.schedule.finish(ticket, None, world.now);
     }
     assert_eq!(world.schedule.counts().jobs, 6);
@@ -140,7 +140,7 @@ fn the_search_for_expired_jobs_is_limited_and_covers_all() {
     }
     let mut found = 0;
     for _ in 0..30 {
-        for (_, ticket) in world.schedule.take_expired(|_, _| true, 10) {
+        for ticket in world.schedule.take_expired(|_, _| true, 10) {
             found += 1;
             world.schedule.finish(ticket, None, world.now);
         }
@@ -152,8 +152,8 @@ fn the_search_for_expired_jobs_is_limited_and_covers_all() {
     names.for_each(|name| _ = world.add(name, Due::At(later)));
     let mut seen = BTreeSet::new();
     for _ in 0..40 {
-        for (name, ticket) in world.schedule.take_expired(|_, _| true, 10) {
-            seen.insert(name);
+        for ticket in world.schedule.take_expired(|_, _| true, 10) {
+            seen.insert(ticket.destination.clone());
             let left = Some(rest(ticket.recipients.clone(), later));
             world.schedule.finish(ticket, left, world.now);
         }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use mxfleet_state::domains::second_route_name;
 use mxfleet_state::recipients::{RecipientList, normalize_local_part};
 use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
@@ -51,7 +52,10 @@ pub fn check_loss(
     let Some(old) = recipients.list(domain) else { return Ok(()) };
     let new = RecipientList::new(entries);
     let delimiters = state.settings().get(settings::recipient::DELIMITER);
-    let stays = |local: &str| new.accepts(local, delimiters);
+    // Mailboxes that have moved to the second route leave the first server's export.
+    let moved = recipients.list(&second_route_name(domain)).filter(|list| !list.has("*"));
+    let stays =
+        |local: &str| moved.into_iter().chain([&new]).any(|it| it.accepts(local, delimiters));
     // A new pattern that matches the text of an old pattern covers all of the old pattern's
     // recipients.
     let (patterns, exact): (Vec<&str>, Vec<&str>) =

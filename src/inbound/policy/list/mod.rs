@@ -226,6 +226,11 @@ impl LeftOut {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Returns whether an address was skipped, because it is invalid or of another domain.
+    pub fn has_address(&self) -> bool {
+        [Omission::OtherDomain, Omission::Invalid].iter().any(|why| self.0.contains_key(why))
+    }
 }
 
 impl fmt::Display for LeftOut {

@@ -213,7 +213,7 @@ impl<'a> Search<'a> {
             orig_to: row.get(10)?,
             status: TraceStatus::from_code(row.get(3)?).unwrap_or(TraceStatus::Queued),
             updated_us: row.get::<_, Option<u64>>(4)?.map(|ms| self.start_us + ms * 1000),
-            server: row.get(5)?,
+            server: value::decode_server(row.get_ref(5)?.as_str_or_null()?).0,
             reply: row.get(6)?,
             client: value::decode_ip(row.get(7)?),
             size: row.get(13)?,

@@ -80,6 +80,7 @@ fn incidents(domain: &str) -> Incidents {
     let problem = ProblemKind::Down.as_str();
     let incident = Incident {
         domain: domain.to_owned(),
+        second_route: None,
         problem,
         since: EXAMPLE_TIME,
         details: "connection refused".to_owned(),

@@ -136,6 +136,8 @@ pub struct Incidents {
 #[derive(Debug, Clone, Serialize)]
 pub struct Incident {
     pub domain: String,
+    /// The servers of the domain's second route, if the problem is there.
+    pub second_route: Option<String>,
     /// The kind of problem, such as `down`.
     pub problem: &'static str,
     pub since: Time,

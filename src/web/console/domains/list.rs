@@ -113,13 +113,14 @@ pub(in super::super) fn search<'a>(
 }
 
 fn matches(domain: &Domain, needle: &str) -> bool {
-    let is_in_route = || match &domain.route {
-        Route::Servers(_) if needle.contains(':') => domain.route.to_string().contains(needle),
+    let is_in_route = |route: &Route| match route {
+        Route::Servers(_) if needle.contains(':') => route.to_string().contains(needle),
         Route::Servers(servers) => servers.iter().any(|server| server.host.contains(needle)),
         Route::MxOf { name, .. } | Route::Alias(name) => name.contains(needle),
         Route::Mx => false,
     };
-    domain.customer.contains(needle) || is_in_route()
+    domain.customer.contains(needle)
+        || [&domain.route].into_iter().chain(&domain.options.second_route).any(is_in_route)
 }
 
 /// Creates a table with the columns that every list of domains has: name, status, queued mail and
@@ -136,7 +137,12 @@ pub(in super::super) fn table<'a>(if_empty: &'a str) -> Table<'a, DomainListRow<
         .column("Status", |row| row.health().status())
         .sortable_by(|a, b| a.health().cmp(&b.health()).then(b.queued().cmp(&a.queued())))
         .count_column("Queued", |row| row.queued())
-        .text_column("Route", |row| route(&row.domain.route))
+        .text_column("Route", |row| {
+            html! {
+                (route(&row.domain.route))
+                @if let Some(second) = &row.domain.options.second_route { small { "and " (second) } }
+            }
+        })
 }
 
 pub(super) fn route(route: &Route) -> Markup {

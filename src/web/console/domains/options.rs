@@ -34,6 +34,12 @@ const FORM_OPTIONS: &[FormOption] = &[
         ],
     },
     FormOption {
+        name: "require_tls",
+        label: "Require TLS",
+        hint: "From senders to us.",
+        choices: &[("off", "off"), ("on", "on")],
+    },
+    FormOption {
         name: "filter",
         label: "Spam filter",
         hint: "What happens to spam.",
@@ -62,6 +68,23 @@ const FORM_OPTIONS: &[FormOption] = &[
         label: "Queue lifetime",
         hint: "Longer than the default, such as 14d.",
         choices: &[],
+    },
+    FormOption {
+        name: "second_route",
+        label: "Second route",
+        hint: "For mailboxes that have moved.",
+        choices: &[],
+    },
+    FormOption {
+        name: "second_tls",
+        label: "TLS on the second route",
+        hint: "By default as on the first.",
+        choices: &[
+            ("", "default"),
+            ("opportunistic", "opportunistic"),
+            ("encrypt", "encrypt (any certificate)"),
+            ("require", "require (valid certificate)"),
+        ],
     },
 ];
 
@@ -129,7 +152,8 @@ pub(super) fn fields(form: &Form) -> Markup {
 /// differ from their defaults.
 pub(super) fn properties(values: &DomainValues) -> Vec<(&'static str, Markup)> {
     let (all, own) = (to_json(values), to_json(&values.unlike(&DEFAULTS)));
-    let common = FORM_OPTIONS.iter().map(|option| {
+    // The second route is shown beside the first.
+    let common = FORM_OPTIONS.iter().filter(|it| !it.name.starts_with("second_")).map(|option| {
         let value = text(all.get(option.name));
         (option.label, html! { @if value.is_empty() { "default" } @else { (value) } })
     });

@@ -11,6 +11,7 @@ use mxfleet_admin::queue::Scope;
 use mxfleet_admin::stats::StatsCall;
 use mxfleet_service::mx::advice::MxCheck;
 use mxfleet_state::domains::Domain;
+use mxfleet_state::recipients::RecipientList;
 
 use super::super::PageResult;
 use super::super::links::{customer_link, domain_link};
@@ -75,7 +76,7 @@ pub(super) async fn show(
                     div #dns { (card("MX records", &records)) }
                 }
             }
-            (card("Outages", &outages(&Vec::from_iter(state.outages().of_domain(domain.target_name())), now)))
+            (card("Outages", &outages(&state.outages().of_routes(&domain), now)))
             (traffic)
         }
     };
@@ -116,16 +117,22 @@ fn details(standing: &FleetSnapshot, domain: &Domain) -> Markup {
     let (state, name) = (&standing.state, &domain.name);
     let target = state.domains().target(domain);
     let list = state.recipients().list(name).or(state.recipients().list(&target.name));
-    let recipients = html! {
-        @match list {
-            Some(list) => {
-                (pluralize(list.exact_len() as u64, "recipient"))
-                @let patterns = list.patterns_len() as u64;
-                @if patterns > 0 { ", " (pluralize(patterns, "pattern")) }
+    let size = |list: Option<&RecipientList>| {
+        html! {
+            @match list {
+                Some(list) => {
+                    (pluralize(list.exact_len() as u64, "recipient"))
+                    @let patterns = list.patterns_len() as u64;
+                    @if patterns > 0 { ", " (pluralize(patterns, "pattern")) }
+                }
+                None => { "none" }
             }
-            None => { "none" }
         }
     };
+    let second = state.domains().second_route(domain).map(|second| html! {
+        (second.route)
+        small { "TLS: " (second.options.tls) "; moved: " (size(state.recipients().list(&second.name))) }
+    });
     let aliases = state.domains().aliases_of(name);
     let aliases = html! {
         @for alias in aliases.iter().take(ALIASES_MAX) { div { (domain_link(alias)) } }
@@ -135,8 +142,9 @@ fn details(standing: &FleetSnapshot, domain: &Domain) -> Markup {
         ("In DNS", html! { @if unicode(name).is_some() { (name) } }),
         ("Customer", customer_link(&domain.customer)),
         ("Route", list::route(&domain.route)),
+        ("Second route", second.unwrap_or_default()),
         ("Aliases", aliases),
-        ("Recipient list", recipients),
+        ("Recipient list", size(list)),
     ];
     // An alias domain uses the options of its target except for MTA-STS: each domain has its own MX
     // records, and so its own policy.

@@ -180,6 +180,25 @@ pub(super) async fn set_sender_rule(visit: CustomerRequest, request: Request) ->
     form.finish(changed, "sender", "The rules for senders are saved.").await
 }
 
+/// Handles `POST /customer/SECRET/mailboxes`: moves mailboxes between the routes of a domain.
+pub(super) async fn move_mailboxes(visit: CustomerRequest, request: Request) -> PageResult {
+    let form = SubmittedForm::read(visit, request).await?;
+    let typed = form.typed.mailboxes.split(['\n', ',', ';']).map(pasted_address);
+    let mailboxes = Vec::from_iter(typed.filter(|it| !it.is_empty()).map(str::to_owned));
+    if mailboxes.is_empty() {
+        return form.invalid("mailboxes", "Please enter at least one mailbox.").await;
+    }
+    let to_second = match form.typed.route.as_str() {
+        "first" => false,
+        "second" => true,
+        _ => return form.invalid("route", "Please choose a route.").await,
+    };
+    let domain = form.typed.domain.as_deref().unwrap_or_default();
+    let call = Call::Domain(DomainCall::move_mailboxes(domain, mailboxes, to_second));
+    let changed = form.visit.try_call(call).await;
+    form.finish(changed, "mailboxes", "The mailboxes have moved.").await
+}
+
 /// Parses the start of a maintenance window as a time in UTC. An empty text means now.
 fn parse_start_time(text: &str) -> Option<UnixTime> {
     if text.is_empty() {

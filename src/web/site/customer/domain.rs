@@ -85,7 +85,7 @@ impl DomainPage {
     pub(super) fn render(&self, login: &Login, records: &DnsRecords) -> (Markup, Markup) {
         let Self { domain, blacklist, queues, mail } = self;
         let (path, name) = (&login.path, domain.name.as_str());
-        let open = Vec::from_iter(login.incident(domain));
+        let open = login.incidents(domain);
         let beside = html! {
             (login.health(domain, queues, records.mx.status).status())
             @if login.has(Permission::Inspect) {
@@ -120,7 +120,12 @@ impl DomainPage {
         };
         let head = html! {
             (heading(&[(path, "Domains")], &readable(name), &beside))
-            p .aside { "We deliver its mail to " (overview::route(domain)) "." }
+            p .aside {
+                "We deliver its mail to " (overview::route(domain)) "."
+                @if login.domain(domain.target_name()).is_some_and(|it| it.options.require_tls) {
+                    " Senders must use TLS."
+                }
+            }
         };
         (head, content)
     }

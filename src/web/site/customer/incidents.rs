@@ -63,6 +63,7 @@ fn row(login: &Login, incident: &Incident<'_>, queues: &Queues) -> Markup {
         li {
             strong { a href=(login.domain_path(incident.domain)) { (readable(incident.domain)) } }
             span {
+                @if incident.route.is_second_route() { "second route " (incident.route.route) ": " }
                 (describe_problem(incident.kind)) " since " (time(incident.since)) ", "
                 (pluralize(queues.domains.messages(incident.domain), "message")) " queued"
             }

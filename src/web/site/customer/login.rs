@@ -72,7 +72,8 @@ impl Login {
         records: Option<MxStatus>,
     ) -> Health {
         let (queued, now) = (queues.domains.get(domain.target_name()), self.now.time());
-        let delivery = match self.incident(domain) {
+        let delivery = match self.incidents(domain).into_iter().min_by_key(|incident| incident.kind)
+        {
             Some(incident) if incident.cause == Cause::Host => Health::Deferred,
             incident => Health::of_delivery(Delivery {
                 incident: incident.map(|incident| incident.kind),

@@ -9,7 +9,7 @@ use mxfleet_admin::permission::Permission;
 use mxfleet_admin::senders::WHEN_ALLOWED;
 use mxfleet_state::domains::Domain;
 use mxfleet_state::senders::SenderRule;
-use mxfleet_state::settings;
+use mxfleet_state::{Route, settings};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{DAY, HOUR, days, round_duration, spell_duration};
 use serde::Deserialize;
@@ -18,8 +18,8 @@ use super::Login;
 use super::incidents::deliver_now_button;
 use super::visit::CustomerRequest;
 use crate::components::{
-    Field, Level, Table, TableQuery, alert, card, heading, hidden_fields, name_list, post_button,
-    post_form, readable, status, time,
+    Field, Level, Table, TableQuery, alert, card, heading, hidden_fields, name_list, number,
+    pluralize, post_button, post_form, readable, status, time,
 };
 use crate::shared::{PageResult, Visit as _};
 
@@ -30,6 +30,8 @@ const QUEUE_LIFETIME_DAYS: [u64; 3] = [10, 14, 30];
 /// The maximum number of maintenance windows that are shown. The list of domains shows the window
 /// of every domain.
 const WINDOWS_SHOWN_MAX: usize = 5;
+/// The maximum number of mailboxes on a second route that are named. The API lists all.
+const MAILBOXES_SHOWN_MAX: usize = 300;
 
 /// The fields that a customer has submitted in any of the options forms.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -46,6 +48,9 @@ pub(super) struct FormInput {
     pub(super) sender: String,
     pub(super) rule: String,
     pub(super) recipient: String,
+    /// The mailboxes to move, and the route that they move to: `first` or `second`.
+    pub(super) mailboxes: String,
+    pub(super) route: String,
     /// The name of the field that was refused, and why.
     #[serde(skip)]
     pub(super) error: Option<(&'static str, String)>,
@@ -119,6 +124,9 @@ pub(super) fn cards(
         div .columns {
             (card("Maintenance", &forms.maintenance()))
             (card("Queue lifetime", &forms.lifetime()))
+        }
+        @if let Some(domain) = domain && let Some(second) = &domain.options.second_route {
+            (card("Second route", &forms.second_route(domain, second)))
         }
         (card("Allowed and blocked senders", &forms.senders(listing)))
         @if can_test && login.has(Permission::Assist) {
@@ -265,6 +273,29 @@ impl Forms<'_> {
                 aria-label={ "Remove the rule for " (sender) } { "Remove" }
         };
         post_button(&self.path("senders"), &[("domain", self.name), ("sender", sender)], &button)
+    }
+
+    fn second_route(&self, domain: &Domain, second: &Route) -> Markup {
+        let moved = Vec::from_iter(self.login.second_list(domain).iter().flat_map(|it| it.iter()));
+        let (shown, more) = moved.split_at(moved.len().min(MAILBOXES_SHOWN_MAX));
+        let (typed, choices) =
+            (self.typed, [("second", "the second route"), ("first", "the first route")]);
+        let fields = html! {
+            (typed.field("mailboxes", "Mailboxes, one per line", &typed.mailboxes).textarea())
+            (typed.field("route", "Move to", &typed.route).select(&choices))
+        };
+        html! {
+            p .aside {
+                "Move a mailbox here as soon as it exists on its new server. Its queued mail follows it."
+            }
+            p {
+                "We deliver mail for " (pluralize(moved.len() as u64, "recipient")) " to " (second)
+                @if !shown.is_empty() { ": " (shown.join(", ")) }
+                @if !more.is_empty() { " and " (number(more.len() as u64)) " more" }
+                "."
+            }
+            (self.form("mailboxes", &fields, "Move"))
+        }
     }
 
     fn test_message(&self) -> Markup {

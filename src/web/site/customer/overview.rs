@@ -70,7 +70,7 @@ impl Overview {
         let Self { queues, checks, totals, listing } = self;
         let (needle, few) = (listing.needle(), few_domains(login));
         let open: Vec<_> =
-            login.non_alias_domains().filter_map(|domain| login.incident(domain)).collect();
+            login.non_alias_domains().flat_map(|domain| login.incidents(domain)).collect();
         let found = login.domains().filter(|domain| {
             domain.name.contains(&needle) || readable(&domain.name).contains(&needle)
         });
@@ -115,6 +115,9 @@ pub(super) fn route(domain: &Domain) -> Markup {
             "your own MX hosts (we are the backup MX)"
         } @else {
             (domain.route)
+        }
+        @if let Some(second) = domain.options.second_route.as_ref().filter(|_| domain.alias_of().is_none()) {
+            ", and for moved mailboxes to " (second)
         }
     }
 }

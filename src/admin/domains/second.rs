@@ -1,0 +1,128 @@
+//! Plans the changes of a second route: who takes it, and its promotion to the first route. This
+//! module does no I/O.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use mxfleet_inbound::policy::list;
+use mxfleet_state::domains::{Domain, DomainChange, DomainCommand, second_route_name};
+use mxfleet_state::recipients::RecipientList;
+use mxfleet_state::{State, abbreviated_list, settings};
+use mxfleet_util::UnixTime;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{DomainArgs, no_such_domain, recipients};
+use crate::Answer;
+use crate::own::Own;
+use crate::protocol::ApiError;
+use crate::steps::Step;
+
+/// The name of the list in the API and in files for `apply`.
+pub(super) const FIELD: &str = "second_recipients";
+
+/// A list of the recipients that take the second route.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(default)]
+pub struct SecondRecipientFile {
+    /// File with all recipients that take the second route, in the format of --recipients. All
+    /// others take the first route, and queued mail follows
+    #[arg(long = "second-recipients", value_name = "FILE", help_heading = "Second route")]
+    #[serde(skip)]
+    pub second_file: Option<PathBuf>,
+    /// The lines of the file with the recipients of the second route.
+    #[arg(skip)]
+    pub second_entries: Option<Vec<String>>,
+}
+
+/// Returns the name of the second route of `domain`, or the error that it has none.
+pub(super) fn route_name(state: &State, domain: &str) -> Answer<String> {
+    let row = state.domains().get(domain).ok_or_else(|| no_such_domain(domain))?;
+    row.promoted().map(|_| second_route_name(domain)).ok_or_else(|| no_second_route(row))
+}
+
+fn no_second_route(row: &Domain) -> ApiError {
+    let name = &row.name;
+    ApiError::conflict(match row.alias_of() {
+        Some(target) => format!("{name} is an alias, whose mailboxes follow those of {target}"),
+        None => format!("{name} has no second route; set one with --second-route"),
+    })
+}
+
+/// Returns the step that gives the domain `row` the list in `args`, or `None` if the list stays.
+pub(super) fn list_step(
+    state: &State,
+    is_new_period: bool,
+    row: &Domain,
+    args: &DomainArgs,
+) -> Answer<Option<Step>> {
+    let has_route = row.promoted().is_some();
+    let (entries, skipped) = match (&args.second.second_entries, &args.values.second_recipients) {
+        (None, None) => return Ok(None),
+        (None, Some(Own(None))) if !has_route => return Ok(None),
+        (Some(_), Some(_)) => {
+            return Err(ApiError::invalid(
+                "set only one of `second_recipients` and `second_entries`",
+            ));
+        }
+        _ if !has_route => return Err(no_second_route(row)),
+        (Some(lines), None) => parse(&row.name, lines)?,
+        (None, Some(Own(all))) => {
+            (recipients::parse_exact(&row.name, all.as_deref().unwrap_or_default())?, None)
+        }
+    };
+    let (name, none) = (second_route_name(&row.name), RecipientList::default());
+    let old = state.recipients().list(&name).filter(|_| !is_new_period).unwrap_or(&none);
+    let new = RecipientList::new(&entries);
+    if old.iter().eq(new.iter()) {
+        return Ok(None);
+    }
+    // A file with only the next batch would be a natural mistake.
+    let delimiters = state.settings().get(settings::recipient::DELIMITER);
+    let back = Vec::from_iter(old.iter().filter(|entry| !new.accepts(entry, delimiters)));
+    let returning = (!back.is_empty()).then(|| {
+        format!(
+            "the list of {} lacks {}, whose mail takes the first route again",
+            row.name,
+            abbreviated_list(&back)
+        )
+    });
+    let warnings = skipped.into_iter().chain(returning).collect();
+    Ok(Some(Step::replace_recipient_list(FIELD, row, name, entries, warnings)))
+}
+
+/// Parses the lines of a file. It may skip no address, whose mail would go to the wrong server.
+fn parse(domain: &str, lines: &[String]) -> Answer<(Vec<String>, Option<String>)> {
+    let list::ParsedList { entries, left_out } =
+        list::parse(domain, lines).map_err(|error| ApiError::invalid(error.to_string()))?;
+    if left_out.has_address() {
+        return Err(ApiError::invalid(format!(
+            "nothing was changed: the list may have only addresses of {domain}, and this would be \
+             {left_out}"
+        )));
+    }
+    Ok((entries, (!left_out.is_empty()).then(|| format!("second route of {domain}: {left_out}"))))
+}
+
+/// Returns the command that makes the second route of `domain` the first. Without `force`, it fails
+/// if a recipient on the first route has received mail lately.
+pub(super) fn promotion(
+    state: &State,
+    domain: &str,
+    force: bool,
+    now: UnixTime,
+) -> Answer<DomainCommand> {
+    let row = state.domains().get(domain).ok_or_else(|| no_such_domain(domain))?;
+    let promoted = row.promoted().ok_or_else(|| no_second_route(row))?;
+    let known = state.recipients().known_local_parts(domain, now);
+    let mut left = Vec::from_iter(known.filter(|it| !state.route_for(row, it).is_second_route()));
+    if !force && !left.is_empty() {
+        left.sort_unstable();
+        return Err(ApiError::conflict(format!(
+            "nothing was changed: these recipients have received mail lately, and are not on the \
+             second route: {}. Move them, or repeat this with --force (in the API: force)",
+            abbreviated_list(&left)
+        )));
+    }
+    Ok(DomainCommand::Set { name: row.name.clone(), change: DomainChange::between(row, &promoted) })
+}

@@ -35,6 +35,7 @@ mod delivery {
     mod mx_routes;
     mod other_forms;
     mod outgoing;
+    mod second_route;
     mod shared_servers;
     mod unreachable_server;
     mod wildcards;

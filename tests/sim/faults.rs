@@ -17,7 +17,7 @@ use crate::injected::{self, Effect};
 use crate::network::{Link, OUTSIDE, disturb};
 use crate::oracle::REPAIR;
 use crate::settings::{SETTINGS, Timers};
-use crate::{disk_faults, fleet, history, kept_mail, oracle, servers, traffic};
+use crate::{disk_faults, fleet, history, kept_mail, mailboxes, oracle, servers, traffic};
 
 /// The longest `spool.isolation_wait` that a fault outlasts.
 const ISOLATION_MAX: Duration = Duration::from_mins(10);
@@ -188,6 +188,7 @@ pub(crate) async fn episodes() {
             () = traffic::operate() => {}
             () = kept_mail::operate() => {}
             () = servers::misbehave() => {}
+            () = mailboxes::move_some() => {}
         }
         servers::repair();
         // The fleet must repair everything without the help of new mail.

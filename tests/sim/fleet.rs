@@ -16,7 +16,7 @@ use crate::history::{self, Situation};
 use crate::host::{HOSTS, Host};
 use crate::node::cluster_config;
 use crate::oracle;
-use crate::servers::SERVERS;
+use crate::servers::{SECOND_SERVERS, SERVERS};
 use crate::settings::SETTINGS;
 
 pub(crate) async fn create() {
@@ -38,6 +38,8 @@ pub(crate) async fn create() {
         let route = server.address.to_string().parse().unwrap();
         let mut domain = Domain::new(&server.domain(), server.customer, route);
         domain.options.copies = server.requires_copies.then_some(CopyRule::Require);
+        let second = SECOND_SERVERS.iter().find(|second| second.customer == server.customer);
+        domain.options.second_route = second.map(|it| it.address.to_string().parse().unwrap());
         let domain = DomainCommand::Add(domain);
         assert!(try_change(customer.into()).await && try_change(domain.into()).await);
     }
@@ -66,7 +68,7 @@ pub(crate) fn state() -> Option<Arc<State>> {
     states.max_by_key(|state| state.applied_index())
 }
 
-async fn try_change(command: Command) -> bool {
+pub(crate) async fn try_change(command: Command) -> bool {
     let host = running_host().await;
     let done =
         host.run(|node| async move { node.host.cluster.change("op", wall_time(), command).await });

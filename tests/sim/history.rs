@@ -25,6 +25,7 @@ pub(crate) enum Situation {
     NotAcknowledged,
     Delivered,
     DeliveredByAnotherHost,
+    DeliveredOnSecondRoute,
     DeliveredTwice,
     Rejected,
     Expired,

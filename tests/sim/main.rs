@@ -14,6 +14,7 @@ mod history;
 mod host;
 mod injected;
 mod kept_mail;
+mod mailboxes;
 mod network;
 mod node;
 mod oracle;

@@ -5,6 +5,8 @@
 //! other hosts may restart or fail too. A node that exits is started again after two seconds. After
 //! each episode, the fleet is left alone for 30 seconds.
 //!
+//! Two domains have a second route, and some of their mailboxes move to it and back.
+//!
 //! A tenth of the mail is quarantined, and some runs have a tiny budget for kept mail. At the end,
 //! the operator releases their holds, and the queues must become empty even if a server still
 //! refuses two hosts. At last, the servers learn the unknown recipients, and all kept mail is
@@ -27,7 +29,9 @@ use tokio::time::{sleep, timeout};
 use crate::host::{HOSTS, Host, Switch};
 use crate::node::Node;
 use crate::settings::{SETTINGS, Timers};
-use crate::{chance, faults, fleet, history, kept_mail, network, node, oracle, servers, traffic};
+use crate::{
+    chance, faults, fleet, history, kept_mail, mailboxes, network, node, oracle, servers, traffic,
+};
 
 /// The hosts take turns, each for this long. Shorter turns cost more time than the hosts' work.
 const TICK: Duration = Duration::from_millis(10);
@@ -138,6 +142,7 @@ async fn disturb() {
     fleet::create().await;
     HOSTS.iter().for_each(|host| drop(tokio::spawn(host.supervise())));
     tokio::spawn(fleet::watch_losses());
+    tokio::spawn(mailboxes::watch());
     tokio::spawn(oracle::watch_disks());
     faults::episodes().await;
     traffic::release_all().await;

@@ -44,6 +44,21 @@ pub(crate) static SERVERS: LazyLock<[Server; 4]> = LazyLock::new(|| {
     })
 });
 
+/// The second routes of the domains of the second and the last server. The first one misbehaves.
+pub(crate) static SECOND_SERVERS: LazyLock<[Server; 2]> = LazyLock::new(|| {
+    [(&SERVERS[1], 2512), (&SERVERS[3], 2514)].map(|(first, port)| Server {
+        address: (OUTSIDE, port).into(),
+        condition: Mutex::new(Condition::Working),
+        refused: Vec::new(),
+        delays: Mutex::default(),
+        ..*first
+    })
+});
+
+fn all() -> impl Iterator<Item = &'static Server> {
+    SERVERS.iter().chain(SECOND_SERVERS.iter())
+}
+
 pub(crate) struct Server {
     pub(crate) customer: &'static str,
     pub(crate) address: SocketAddr,
@@ -98,7 +113,7 @@ fn draw_refused() -> Vec<&'static Host> {
 }
 
 pub(crate) async fn start() -> io::Result<()> {
-    for server in SERVERS.iter() {
+    for server in all() {
         for host in &server.refused {
             host.note(&format!("is refused by {} at {:?}", server.customer, server.refuses_at));
         }
@@ -112,6 +127,10 @@ pub(crate) async fn start() -> io::Result<()> {
         });
     }
     Ok(())
+}
+
+fn misbehaving() -> [&'static Server; 3] {
+    [&SERVERS[1], &SERVERS[2], &SECOND_SERVERS[0]]
 }
 
 /// Change the condition of a server now and then.
@@ -131,9 +150,9 @@ pub(crate) async fn misbehave() {
             Closes(at),
             Hangs(at),
         ]);
-        let server = one_of(&[&SERVERS[1], &SERVERS[2]]);
+        let server = one_of(&misbehaving());
         *server.condition.lock() = new;
-        history::note(None, format!("the server of {}: {new:?}", server.customer));
+        history::note(None, format!("{} of {}: {new:?}", server.address, server.customer));
         wait(0..15_000).await;
     }
 }
@@ -154,27 +173,29 @@ pub(crate) fn revive() {
 
 /// End the effects of [`misbehave`].
 pub(crate) fn repair() {
-    SERVERS[1..3].iter().for_each(|server| *server.condition.lock() = Condition::Working);
+    misbehaving().iter().for_each(|server| *server.condition.lock() = Condition::Working);
 }
 
 pub(crate) fn refuses_connections(host: &Host, to: SocketAddr) -> bool {
-    SERVERS.iter().filter(|server| server.address == to).any(|server| {
+    all().filter(|server| server.address == to).any(|server| {
         matches!(*server.condition.lock(), Condition::Down | Condition::Dead(Stage::Connect))
             || server.refuses(host, Stage::Connect)
     })
 }
 
 impl Server {
-    /// The server of a recipient.
+    /// The first server of the domain of a recipient.
     pub(crate) fn of(address: &str) -> &'static Self {
         SERVERS.iter().find(|server| address.ends_with(&server.domain())).unwrap()
     }
 
-    /// Whether it has let a host wait for a reply at some time in a period.
+    /// Whether a server of its domain has let a host wait for a reply at some time in a period.
     pub(crate) fn has_delayed(&self, host: &Host, period: &Period) -> bool {
         let overlaps =
             |delay: &Period| delay.start() <= period.end() && delay.end() >= period.start();
-        self.delays.lock().iter().any(|(client, delay)| *client == host && overlaps(delay))
+        all().filter(|server| server.customer == self.customer).any(|server| {
+            server.delays.lock().iter().any(|(client, delay)| *client == host && overlaps(delay))
+        })
     }
 
     pub(crate) fn is_dead(&self) -> bool {

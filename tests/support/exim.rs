@@ -12,7 +12,9 @@ use super::{await_listening, free_address, scratch, unpacked};
 #[derive(Debug)]
 pub struct Exim {
     address: SocketAddr,
-    _process: Process,
+    process: Process,
+    /// Its command line.
+    words: Vec<String>,
     folder: tempfile::TempDir,
 }
 
@@ -32,7 +34,8 @@ impl Exim {
         Self::with(domain, "*", &checks)
     }
 
-    /// Deliver mail for the list `users`. `checks` has more main options, and then the ACLs.
+    /// Deliver mail for the list `users`, which more options of the router may follow. `checks` has
+    /// more main options, and then the ACLs.
     pub fn with(domain: &str, users: &str, checks: &str) -> Self {
         let (folder, address) = (scratch(), free_address());
         let path = folder.path().display().to_string();
@@ -65,7 +68,19 @@ impl Exim {
         let words: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
         let process = Process::start(&words, &folder.path().join("out"));
         await_listening(address);
-        Self { address, _process: process, folder }
+        Self { address, process, words, folder }
+    }
+
+    /// Stop listening. Its sessions and deliveries end on their own.
+    pub fn stop(&mut self) {
+        self.process.signal("TERM");
+        self.process.wait();
+    }
+
+    /// Start it again after [`Exim::stop`].
+    pub fn begin(&mut self) {
+        self.process = Process::start(&self.words, &self.folder.path().join("out"));
+        await_listening(self.address);
     }
 
     /// Its SMTP address.

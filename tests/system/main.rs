@@ -45,6 +45,7 @@ mod delivery {
     mod ownership;
     mod real_servers;
     mod return_paths;
+    mod second_route;
     mod seven_bits;
     mod shared_servers;
     mod signatures;

@@ -8,6 +8,8 @@ use crate::customers::{Customer, CustomerCommand, CustomerStatus};
 use crate::settings::SettingCommand;
 use crate::{Command, OwnerId, Request, Route, State, TlsPolicy, domain_of};
 
+mod second;
+
 fn alias(name: &str, customer: &str, target: &str) -> Domain {
     Domain::new(name, customer, Route::Alias(target.to_owned()))
 }

@@ -134,7 +134,8 @@ pub enum DomainCall {
     Promote {
         /// The domain
         name: String,
-        /// Do it although recipients that have received mail lately are not on the second route
+        /// Do it although recipients that have received mail lately are not on the second route,
+        /// or the domain belongs to a source
         #[arg(long)]
         #[serde(default)]
         force: bool,

@@ -1,6 +1,8 @@
 //! The call that shows how to configure a customer's servers to accept our mail, and tests whether
 //! they do.
 
+use std::collections::BTreeSet;
+
 use mxfleet_base::smtp::Address;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_service::customers::onboarding::{
@@ -43,7 +45,7 @@ pub(super) async fn answer(
     let (domain, state) = (domain_name(name)?, admin.view());
     let row = state.domains().get(&domain).ok_or_else(|| no_such_domain(&domain))?;
     let hosts = DeliveryHosts::of(&state, wall_time());
-    let mut guides = guides_for(state.domains().target(row), &hosts, server)?;
+    let mut guides = guides_for(&state, state.domains().target(row), &hosts, server)?;
     let test = match test {
         Some(recipient) => Some(send_test(admin, recipient, row, options).await?),
         None => None,
@@ -57,9 +59,10 @@ pub(super) async fn answer(
     Ok(OnboardingRow { domain, hosts, guides, warnings, test })
 }
 
-/// Returns the guide for `server` if given, or else the guide that the host names in the domain's
-/// route suggest, or else all guides.
+/// Returns the guide for `server` if given, or else the guides that the host names in the domain's
+/// routes suggest, or else all guides.
 fn guides_for(
+    state: &State,
     row: &Domain,
     hosts: &DeliveryHosts,
     server: Option<&str>,
@@ -72,10 +75,16 @@ fn guides_for(
             let (server, ids) = (server.escape_debug(), ids.join(", "));
             return Err(ApiError::invalid(format!("there is no guide for {server}, only {ids}")));
         }
-    } else if let Route::Servers(servers) = &row.route
-        && sort_likely_first(&mut all, servers.iter().map(|server| server.host.as_str()))
-    {
-        all.truncate(1);
+    } else {
+        let mut likely = BTreeSet::new();
+        for route in state.domains().routes(row) {
+            let Route::Servers(servers) = &route.route else { return Ok(all) };
+            if !sort_likely_first(&mut all, servers.iter().map(|server| server.host.as_str())) {
+                return Ok(all);
+            }
+            likely.extend(all.first().map(|guide| guide.id.clone()));
+        }
+        all.retain(|guide| likely.contains(&guide.id));
     }
     Ok(all)
 }

@@ -7,6 +7,7 @@ use clap::Args;
 use mxfleet_inbound::policy::list;
 use mxfleet_state::domains::{Domain, DomainChange, DomainCommand, second_route_name};
 use mxfleet_state::recipients::RecipientList;
+use mxfleet_state::sources::SourceRow;
 use mxfleet_state::{State, abbreviated_list, settings};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
@@ -105,7 +106,7 @@ fn parse(domain: &str, lines: &[String]) -> Answer<(Vec<String>, Option<String>)
 }
 
 /// Returns the command that makes the second route of `domain` the first. Without `force`, it fails
-/// if a recipient on the first route has received mail lately.
+/// if a recipient on the first route has received mail lately, or if a source would undo it.
 pub(super) fn promotion(
     state: &State,
     domain: &str,
@@ -114,6 +115,14 @@ pub(super) fn promotion(
 ) -> Answer<DomainCommand> {
     let row = state.domains().get(domain).ok_or_else(|| no_such_domain(domain))?;
     let promoted = row.promoted().ok_or_else(|| no_second_route(row))?;
+    let source = state.sources().source_of(&SourceRow::Domain(row.name.clone()));
+    if let Some(source) = source.filter(|_| !force) {
+        return Err(ApiError::conflict(format!(
+            "nothing was changed: the next `apply` of the source {source} would set the old route \
+             again. Change the route in its file, or else send all mail to the second route with \
+             `mxfleet domain recipients {domain} --second --add '*'`"
+        )));
+    }
     let known = state.recipients().known_local_parts(domain, now);
     let mut left = Vec::from_iter(known.filter(|it| !state.route_for(row, it).is_second_route()));
     if !force && !left.is_empty() {

@@ -144,8 +144,8 @@ pub(super) fn check_delivery(mail: &Mail, recipient: &Recipient, transaction: &T
     }
 }
 
-/// Whether the attempt of a transaction can have begun before a hold.
-fn may_be_under_way(
+/// Whether the attempt of a transaction can have begun before a hold, or the move of a mailbox.
+pub(super) fn may_be_under_way(
     mail: &Mail,
     recipient: &Recipient,
     transaction: &Transaction,

@@ -14,6 +14,7 @@ use super::{Excuse, SYNC, absence, kept};
 use crate::history::{Situation, now, reach};
 use crate::host::Host;
 use crate::injected::{self, Effect, Injected};
+use crate::mailboxes;
 use crate::servers::Server;
 use crate::settings::SETTINGS;
 
@@ -39,10 +40,17 @@ pub(crate) fn delivered(transaction: &Transaction, received: &str, server: &Serv
     for to in &transaction.recipients {
         mail.note(format!("{to} gets it from {}", host.name));
         let at = mail.position(to);
-        if mail.recipients[at].server.address != server.address || received != expected {
+        let recipient = &mail.recipients[at];
+        let is_under_way = |at| orders::may_be_under_way(mail, recipient, transaction, at);
+        if !mailboxes::last_assigned(host, to, server).is_some_and(is_under_way)
+            || received != expected
+        {
             mail.fail("its server or its text is wrong");
         }
-        orders::check_delivery(mail, &mail.recipients[at], transaction);
+        if recipient.server.address != server.address {
+            reach(Situation::DeliveredOnSecondRoute);
+        }
+        orders::check_delivery(mail, recipient, transaction);
         let deliveries = &mut mail.recipients[at].deliveries;
         reach(if deliveries.is_empty() { Situation::Delivered } else { Situation::DeliveredTwice });
         deliveries.push(Delivery {

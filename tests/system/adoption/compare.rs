@@ -106,3 +106,18 @@ fn what_postfix_delivered_and_the_fleet_would_not_is_listed_by_cause() {
     let left = ["outgoing 1 friend@partner.test", "recipient 1 old@beta.test"];
     assert_eq!(compare(&imported, &[&log]), (Some(3), left.map(str::to_owned).to_vec()));
 }
+
+#[test]
+fn the_server_of_a_single_address_is_compared_with_its_route() {
+    let lab =
+        Lab::start(&files(&SITE.replace("{acme.test=", "{jane@beta.test=:[$NET.3], acme.test=")));
+    for to in ["jane@beta.test", "jane+shop@beta.test", "bob@beta.test"] {
+        assert_eq!(Mail::new("a@partner.test", to).send(lab.postfix, "hello"), 250);
+    }
+    eventually("all deliveries", SOON, || lab.log().matches("status=sent").count() == 3);
+    let (node, log) = (lab.node(&lab.import(&[]).stdout), lab.path("mail.log"));
+    assert_eq!(compare(&node, &[&log]), (Some(0), Vec::new()));
+    node.admin(&["domain", "recipients", "beta.test", "--second", "--remove", "jane"]);
+    let (code, causes) = compare(&node, &[&log]);
+    assert!(code == Some(3) && causes[0].starts_with("route 2 jane"), "{causes:?}");
+}

@@ -184,3 +184,20 @@ fn a_domain_keeps_the_spelling_that_postmap_has_folded() {
         "{guessed:?}"
     );
 }
+
+#[test]
+fn transports_of_addresses_become_a_second_route_if_they_name_one_server() {
+    let table = "jane@a.test=smtp:[192.0.2.7], joe@a.test=smtp:[192.0.2.7], ann@a.test=error:gone, \
+                 jane@b.test=smtp:[192.0.2.7], joe@b.test=smtp:[192.0.2.8]";
+    let folder = site(&format!("{RELAY}transport_maps = inline:{{{table}}}\n"), "");
+    let done = import(&folder, None);
+    let node = applied(&folder, &done);
+    assert_eq!(node.json(&["domain", "show", "a.test"])["second_route"], "192.0.2.7:25");
+    assert_eq!(node.admin(&["domain", "recipients", "a.test", "--second"]), "jane\njoe\n");
+    assert!(node.json(&["domain", "show", "b.test"])["second_route"].is_null());
+    let notes = stderr(&done);
+    for address in ["ann@a.test", "jane@b.test", "joe@b.test"] {
+        assert!(notes.contains(address), "{notes}");
+    }
+    assert!(!notes.contains("joe@a.test"), "{notes}");
+}

@@ -22,6 +22,7 @@ pub const STRANGER: &str = "network 127.9.9.0/24";
 pub const FRIEND: &str = "friend@partner.test";
 pub const JUNK: &str = "a@s1.junk.test";
 pub const JANE: &str = "jane@good.test";
+const MOVED: &str = "moved@good.test";
 /// The number of junk domains that have a mail server.
 pub const SILENT_SERVERS: u8 = 100;
 /// How long to wait for work that grows with the attack.
@@ -31,6 +32,8 @@ pub struct Day {
     pub fleet: Fleet,
     /// The server of `good.test`. It knows everybody but `nobody...`.
     pub good: Sink,
+    /// The second route of `good.test`, which has the mailbox [`MOVED`].
+    pub second: Sink,
     /// The server of all domains that are no customer's and no junk.
     pub outside: Sink,
     /// The server of `down.test`, which is the second domain of the customer `good`.
@@ -62,7 +65,7 @@ impl Day {
             let mx_port = Some(outside.address().port());
             Setup { data_dir, dns: Some(dns), mx_port, count_loopback: true, ..setup }
         };
-        let day = Self {
+        let mut day = Self {
             fleet: Fleet::with(&[0, 1, 2].map(setup)),
             good: Sink::scripted(|step| match step {
                 Step::Rcpt(to) if to.contains("nobody") => {
@@ -71,6 +74,7 @@ impl Day {
                 _ => Action::Default,
             }),
             silent: silent_servers(SILENT_SERVERS, outside.address().port()),
+            second: Sink::start(),
             outside,
             down: free_address(),
             random: Mutex::new(Rng::new(seed)),
@@ -84,6 +88,9 @@ impl Day {
             routes.map(|(name, to)| (name.into(), to)),
             "",
         );
+        day.mx1().admin(&["domain", "set", "good.test", "--second-route", &day.second.route()]);
+        day.mx1().admin(&["domain", "recipients", "good.test", "--second", "--add", MOVED]);
+        day.fleet.await_same_state();
         day
     }
 
@@ -161,10 +168,13 @@ impl Day {
         eventually("the mail of the good customer", SOON, || of_friend() > before);
     }
 
-    /// Checks that the good customer gets mail through each host, and hears of its outage.
+    /// Checks that the good customer gets mail on both routes through each host, and hears of its
+    /// outage.
     pub fn assert_good_customer_is_served(&self) {
         for host in 0..self.fleet.nodes.len() {
-            self.assert_delivers(host, &[JANE], &text(self.choose(0..=100_000)));
+            let before = self.second.count();
+            self.assert_delivers(host, &[JANE, MOVED], &text(self.choose(0..=100_000)));
+            assert_eq!(self.second.await_count(before + 1, SOON)[before].to(), [MOVED]);
         }
         assert_eq!(self.friend(0).deliver(FRIEND, &["jane@down.test"], &text(0)).code, 250);
         self.await_outside_mail("it@office.test", "down.test");

@@ -86,3 +86,21 @@ fn bounce_budgets_and_a_long_list_of_former_employees() {
     assert_eq!(bounce.matches("Final-Recipient").count(), list.len(), "one bounce names all");
     day.assert_good_customer_is_served();
 }
+
+#[test]
+fn connections_to_the_silent_second_routes_of_a_customer() {
+    let day = Day::start(&[FEW_CONNECTIONS]);
+    let (mut client, domains) = (day.stranger(), day.choose(15..=30));
+    let routes = day.silent_routes(2 * domains);
+    day.add_hostile(routes[..domains].to_vec(), "");
+    let mut to = Vec::new();
+    for (at, route) in routes[domains..].iter().enumerate() {
+        let domain = format!("h{at}.test");
+        day.mx1().admin(&["domain", "set", &domain, "--second-route", route]);
+        day.mx1().admin(&["domain", "recipients", &domain, "--second", "--add", "b"]);
+        to.extend(["a", "b"].map(|local| format!("{local}@{domain}")));
+    }
+    assert!(offer(&mut client, JUNK, &to, &text(0)));
+    day.assert_good_customer_is_served();
+    day.assert_named("connections", "customer hostile");
+}

@@ -1,0 +1,276 @@
+//! A domain whose mailboxes are on two servers, and move between them.
+
+use std::sync::{Arc, Barrier};
+
+use serde_json::json;
+
+use crate::support::fixtures::access::run;
+use crate::support::fixtures::apply::{apply, changed, outcome};
+use crate::support::fixtures::broken_directory::listed;
+use crate::support::fixtures::callout::{self, rcpt, times};
+use crate::support::fixtures::incidents::{self, TEXT, hurry, incident, send};
+use crate::support::fleet::assert_fails;
+use crate::support::node::Node;
+use crate::support::pages::Visitor;
+use crate::support::sink::{Action, Sink, SinkOptions, Step};
+use crate::support::{SOON, eventually, free_address};
+
+const JANE: &str = "jane@acme.test";
+
+fn serve(node: &Node, first: &str, second: &str) {
+    node.serve("acme.test", first);
+    run(node, &format!("domain set acme.test --second-route {second}"));
+}
+
+fn change(node: &Node, options: &str) {
+    run(node, &format!("domain recipients acme.test --second {options}"));
+}
+
+/// Waits for `count` messages, and returns their recipients in alphabetical order.
+fn recipients(server: &Sink, count: usize) -> Vec<String> {
+    let mail = server.await_count(count, SOON);
+    let mut all = Vec::from_iter(mail.iter().flat_map(|one| one.to()).map(str::to_owned));
+    all.sort();
+    all
+}
+
+#[test]
+fn a_message_for_both_routes_ends_once_for_each_recipient() {
+    let (node, old, new) = (Node::start(), Sink::start(), Sink::start());
+    serve(&node, &old.route(), &new.route());
+    run(&node, "domain add acme.example --customer acme --alias-of acme.test");
+    change(&node, "--add Jane --add sales-*");
+    let to = [JANE, "bob@acme.test", "Jane+shop@acme.test", "sales-eu@acme.example"];
+    assert_eq!(node.client().deliver("a@sender.test", &to, TEXT).code, 250);
+    node.await_empty_queue(SOON);
+    assert_eq!(recipients(&old, 1), ["bob@acme.test"]);
+    assert_eq!(recipients(&new, 1), ["Jane+shop@acme.test", JANE, "sales-eu@acme.test"]);
+    assert!(run(&node, "explain rcpt jane+x@acme.example").contains(&new.route()));
+    assert!(run(&node, "explain rcpt bob@acme.example").contains(&old.route()));
+    node.await_log(": removed");
+    let log = std::fs::read_to_string(node.delivery_log()).unwrap();
+    assert_eq!((log.matches("status=sent").count(), log.matches(": removed").count()), (4, 1));
+}
+
+#[test]
+fn queued_mail_follows_its_mailbox_in_both_directions_and_across_a_restart() {
+    let (mut node, first, second) = (Node::start(), free_address(), free_address());
+    serve(&node, &first.to_string(), &second.to_string());
+    change(&node, "--add ann --add bob");
+    let to = ["ann@acme.test", "bob@acme.test", JANE, "joe@acme.test"];
+    assert_eq!(node.client().deliver("a@sender.test", &to, TEXT).code, 250);
+    to.iter().for_each(|to| _ = node.await_log(&format!("to=<{to}>")));
+    node.restart();
+    change(&node, "--add jane --remove ann");
+    let at = |listen| Sink::with(SinkOptions { listen: Some(listen), ..SinkOptions::default() });
+    let (old, new) = (at(first), at(second));
+    node.deliver_all(SOON);
+    assert_eq!(recipients(&old, 1), ["ann@acme.test", "joe@acme.test"]);
+    assert_eq!(recipients(&new, 1), ["bob@acme.test", JANE]);
+}
+
+#[test]
+fn mail_that_waits_for_a_dead_server_is_delivered_as_soon_as_its_mailbox_moves() {
+    let (node, new) = (Node::start(), Sink::start());
+    serve(&node, &free_address().to_string(), &new.route());
+    let reply = node.client().deliver("a@sender.test", &[JANE, "bob@acme.test"], TEXT);
+    assert_eq!(reply.code, 250);
+    node.await_log("status=deferred");
+    change(&node, "--add jane");
+    assert_eq!(recipients(&new, 1), [JANE]);
+    assert_eq!(node.queued(), 1, "bob's mail still waits");
+}
+
+#[test]
+fn held_mail_stays_held_when_its_mailbox_moves() {
+    let (node, new) = (Node::start(), Sink::start());
+    serve(&node, &free_address().to_string(), &new.route());
+    send(&node, JANE);
+    node.await_log("status=deferred");
+    run(&node, "queue hold --to jane@acme.test");
+    change(&node, "--add jane --add bob");
+    send(&node, "bob@acme.test");
+    assert_eq!(recipients(&new, 1), ["bob@acme.test"]);
+    run(&node, "queue release --to jane@acme.test");
+    assert_eq!(recipients(&new, 2), ["bob@acme.test", JANE]);
+}
+
+#[test]
+fn a_move_ends_the_blacklist_entry_and_kept_mail_follows() {
+    let (node, new) = (Node::start(), Sink::start());
+    let (old, _) = callout::server(|local| local == "bob");
+    serve(&node, &old.route(), &new.route());
+    run(&node, "settings set blacklist.threshold 1");
+    for to in ["bob@acme.test", JANE, "gone@acme.test"] {
+        send(&node, to);
+    }
+    eventually("both entries", SOON, || listed(&node).len() == 2);
+    change(&node, "--add jane");
+    assert_eq!(listed(&node), ["gone@acme.test"]);
+    assert!(rcpt(&node, JANE).starts_with("250"));
+    run(&node, "queue retry --failed --to jane@acme.test");
+    assert_eq!(recipients(&new, 1), [JANE]);
+}
+
+#[test]
+fn a_late_rejection_by_the_old_server_counts_for_nothing() {
+    let meeting = Arc::new(Barrier::new(2));
+    let server_side = Arc::clone(&meeting);
+    let old = Sink::scripted(move |step| match step {
+        Step::Rcpt(_) => {
+            // The mailbox moves between the question and the answer.
+            server_side.wait();
+            server_side.wait();
+            Action::Reply("550 5.1.1 User unknown".into())
+        }
+        _ => Action::Default,
+    });
+    let (node, new) = (Node::start(), Sink::start());
+    serve(&node, &old.route(), &new.route());
+    run(&node, "settings set blacklist.threshold 1");
+    send(&node, JANE);
+    meeting.wait();
+    change(&node, "--add jane");
+    meeting.wait();
+    assert_eq!(recipients(&new, 1), [JANE]);
+    assert!(node.await_log("User unknown").contains("status=deferred"));
+    assert_eq!(node.json(&["blacklist", "show", JANE])["rejections"], json!([]));
+}
+
+#[test]
+fn callouts_ask_the_server_of_the_mailbox_and_forget_their_answers_when_it_moves() {
+    let (old, asked_old) = callout::server(|local| local == "bob");
+    let (new, asked_new) = callout::server(|local| local == "jane");
+    let node = Node::start();
+    callout::callout(&node, &old);
+    run(&node, &format!("domain set acme.test --second-route {}", new.route()));
+    assert!(rcpt(&node, JANE).starts_with("550"));
+    change(&node, "--add jane");
+    assert!(rcpt(&node, JANE).starts_with("250"));
+    assert!(rcpt(&node, "bob@acme.test").starts_with("250"));
+    assert_eq!([times(&asked_old, "jane"), times(&asked_new, "jane")], [1, 1]);
+    assert_eq!(times(&asked_new, "bob"), 0);
+    change(&node, "--remove jane");
+    assert!(rcpt(&node, JANE).starts_with("550"));
+}
+
+#[test]
+fn an_outage_of_one_route_delays_nothing_on_the_other_and_names_its_server() {
+    let (node, old, down) = (Node::with(&incidents::setup("mx1")), Sink::start(), free_address());
+    hurry(&node);
+    serve(&node, &old.route(), &down.to_string());
+    change(&node, "--add jane");
+    send(&node, JANE);
+    let row = || node.json(&["domain", "show", "acme.test"]);
+    eventually("the incident", SOON, || row()["second_incident"]["problem"] == "down");
+    assert_eq!(incident(&node, "acme.test"), None);
+    let page = Visitor::customer(&node, "acme").get("/domains/acme.test");
+    page.says("second route").says(&down.to_string());
+    assert_eq!(node.client().deliver("a@sender.test", &[JANE, "bob@acme.test"], TEXT).code, 250);
+    assert!(node.await_log("to=<bob@acme.test>").contains("status=sent"));
+    assert_eq!((old.count(), node.queued()), (1, 2));
+}
+
+#[test]
+fn promotion_waits_for_all_active_mailboxes_and_keeps_the_queued_mail() {
+    let (node, old, down) = (Node::start(), Sink::start(), free_address());
+    serve(&node, &old.route(), &down.to_string());
+    change(&node, "--add jane");
+    send(&node, JANE);
+    send(&node, "bob@acme.test");
+    let promote =
+        |options: &[&str]| node.try_admin(&[&["domain", "promote", "acme.test"], options].concat());
+    eventually("a known recipient", SOON, || !promote(&["--dry-run"]).status.success());
+    assert_fails(&promote(&[]), "not on the second route: bob");
+    change(&node, "--add bob");
+    assert!(promote(&[]).status.success());
+    let row = node.json(&["domain", "show", "acme.test"]);
+    assert_eq!((&row["route"], &row["second_route"]), (&json!(down.to_string()), &json!(null)));
+    let new = Sink::with(SinkOptions { listen: Some(down), ..SinkOptions::default() });
+    send(&node, "joe@acme.test");
+    node.deliver_all(SOON);
+    assert_eq!(recipients(&new, 2), [JANE, "joe@acme.test"]);
+    assert_fails(&promote(&[]), "has no second route");
+}
+
+#[test]
+fn an_invalid_route_or_list_changes_nothing() {
+    let node = Node::start();
+    node.serve("acme.test", "192.0.2.1:25");
+    let file = node.folder().join("moved.txt");
+    let set = |lines: &str, more: &[&str]| {
+        std::fs::write(&file, lines).unwrap();
+        let words = ["domain", "set", "acme.test", "--second-recipients", file.to_str().unwrap()];
+        node.try_admin(&[&words, more].concat())
+    };
+    let (before, route) = (run(&node, "export"), ["--second-route", "192.0.2.2:25"]);
+    assert_fails(&set("jane\n", &[]), "has no second route");
+    assert_fails(&set("jane\nbob@other.test\n", &route), "line 2");
+    assert_fails(&set("jane\n", &["--second-route", "mx"]), "mx");
+    assert_eq!(run(&node, "export"), before);
+    assert!(set("\u{feff}Jane@acme.test\r\n\r\n# later\r\nbob\r\n", &route).status.success());
+    assert_eq!(run(&node, "domain recipients acme.test --second"), "bob\njane\n");
+}
+
+#[test]
+fn a_second_route_is_checked_for_loops_like_a_first_one() {
+    let (node, old) = (Node::start(), Sink::start());
+    serve(&node, &old.route(), &node.smtp().to_string());
+    change(&node, "--add jane");
+    send(&node, JANE);
+    let line = node.await_log("to=<jane@acme.test>");
+    assert!(line.contains("status=deferred") && line.contains("loop"), "{line}");
+}
+
+#[test]
+fn export_and_apply_carry_the_list_and_a_panel_cannot_change_it() {
+    let node = Node::start();
+    serve(&node, "192.0.2.1:25", "192.0.2.2:25");
+    change(&node, "--add jane");
+    let file = run(&node, "export");
+    assert!(file.contains("second_recipients = [\"jane\"]"), "{file}");
+    let other = Node::start();
+    changed(&other, &file);
+    assert_eq!(run(&other, "export"), file);
+
+    let panel = |fields: &str| {
+        let text = format!("[customers.b]\n[domains.'b.test']\ncustomer = 'b'\n{fields}\n# end\n");
+        outcome(&apply(&node, &text, &["--source", "p", "--restricted", "--route", "192.0.2.1"]))
+    };
+    assert_eq!(panel("").0, 0);
+    run(&node, "domain set b.test --second-route 192.0.2.2:25");
+    run(&node, "domain recipients b.test --second --add ann");
+    for field in ["second_route = '192.0.2.9'", "second_recipients = ['bob']"] {
+        let (code, printed) = panel(field);
+        assert!(code != 0 && printed.contains("--restricted does not allow second_"), "{printed}");
+    }
+    assert_eq!(panel("").0, 0);
+    assert_eq!(run(&node, "domain recipients b.test --second"), "ann\n");
+    assert_fails(
+        &node.try_admin(&["domain", "promote", "b.test"]),
+        "would set the old route again",
+    );
+    run(&node, "domain recipients b.test --second --add *");
+    assert_eq!(panel("").0, 0);
+    assert_eq!(node.json(&["explain", "rcpt", "joe@b.test"])["is_second_route"], true);
+}
+
+#[test]
+fn customers_and_operators_move_mailboxes_on_their_pages() {
+    let node = Node::start();
+    serve(&node, "192.0.2.1:25", "192.0.2.2:25");
+    let moved = || run(&node, "domain recipients acme.test --second");
+    let mut customer = Visitor::customer(&node, "acme");
+    let mut submit = |mailboxes, route| {
+        customer.press("/options", "Move", &[("mailboxes", mailboxes), ("route", route)])
+    };
+    submit("jane@acme.test\r\nbob\r\n", "second").says("192.0.2.2:25: bob, jane");
+    submit("ann\r\n<b>@bolt.test", "second").says("<b>@bolt.test");
+    submit("bob", "first");
+    assert_eq!(moved(), "jane\n");
+    let (mut operator, page) =
+        (Visitor::operator(&node, "admin"), "/recipients?address=jane@acme.test");
+    operator.press(page, "Move to the first route", &[]).says("The mailbox has moved");
+    assert_eq!(moved(), "");
+    Visitor::operator(&node, "support").get(page).lacks("Move to the");
+}

@@ -7,7 +7,14 @@ use crate::support::fixtures::tls::{NAMES, TEXT, USER, relay};
 use crate::support::node::{Node, Setup};
 use crate::support::pages::Visitor;
 use crate::support::sink::{Sink, SinkOptions};
+use crate::support::smtp::Smtp;
 use crate::support::{SOON, eventually, scratch};
+
+fn encrypted(node: &Node, ca: &Ca) -> Smtp {
+    let mut client = node.client().starttls(ca, NAMES[0]);
+    assert_eq!(client.command("EHLO client.test").code, 250);
+    client
+}
 
 #[test]
 fn encrypt_requires_tls_with_any_certificate() {
@@ -48,9 +55,7 @@ fn each_delivery_leaves_evidence_of_its_encryption() {
         ("bob@acme.test", "encrypted with TLSv1.3, certificate not verified"),
         ("joe@bolt.test", "without encryption"),
     ] {
-        let client = node.client();
-        let mut client =
-            if to.starts_with("ann") { client.starttls(&ca, NAMES[0]) } else { client };
+        let mut client = if to.starts_with("ann") { encrypted(&node, &ca) } else { node.client() };
         assert_eq!(client.deliver("a@sender.test", &[to], TEXT).code, 250);
         let line = node.await_log(&format!("to=<{to}>"));
         let id = line.split(": ").nth(1).unwrap();
@@ -76,8 +81,7 @@ fn a_domain_that_requires_tls_refuses_plaintext_except_for_its_postmaster() {
     let replies = node.client().envelope("plain@sender.test", &to);
     assert_eq!(Vec::from_iter(replies.iter().map(|it| it.code)), [250, 530, 530, 250, 250]);
     assert_eq!(replies[1].line(), "530 5.7.0 Must issue a STARTTLS command first");
-    let mut secure = node.client().starttls(&ca, NAMES[0]);
-    assert_eq!(secure.deliver("a@sender.test", &[USER], TEXT).code, 250);
+    assert_eq!(encrypted(&node, &ca).deliver("a@sender.test", &[USER], TEXT).code, 250);
     eventually("the refusal in the trace", SOON, || {
         let found = outcome(&node.try_admin(&["trace", "--to", USER, "--status", "rejected"])).1;
         found.contains("plain@sender.test") && found.contains("STARTTLS")

@@ -9,7 +9,7 @@ use crate::support::fixtures::apply::{apply, changed, outcome};
 use crate::support::fixtures::broken_directory::listed;
 use crate::support::fixtures::callout::{self, rcpt, times};
 use crate::support::fixtures::incidents::{self, TEXT, hurry, incident, send};
-use crate::support::fleet::assert_fails;
+use crate::support::fleet::{Fleet, assert_fails};
 use crate::support::node::Node;
 use crate::support::pages::Visitor;
 use crate::support::sink::{Action, Sink, SinkOptions, Step};
@@ -151,12 +151,14 @@ fn callouts_ask_the_server_of_the_mailbox_and_forget_their_answers_when_it_moves
     assert_eq!([times(&asked_old, "jane"), times(&asked_new, "jane")], [1, 1]);
     assert_eq!(times(&asked_new, "bob"), 0);
     change(&node, "--remove jane");
-    assert!(rcpt(&node, JANE).starts_with("550"));
+    rcpt(&node, JANE);
+    eventually("a new callout", SOON, || times(&asked_old, "jane") == 2);
 }
 
 #[test]
 fn an_outage_of_one_route_delays_nothing_on_the_other_and_names_its_server() {
-    let (node, old, down) = (Node::with(&incidents::setup("mx1")), Sink::start(), free_address());
+    let mut fleet = Fleet::with(&[incidents::setup("mx1")]);
+    let (node, old, down) = (fleet.nodes.remove(0), Sink::start(), free_address());
     hurry(&node);
     serve(&node, &old.route(), &down.to_string());
     change(&node, "--add jane");
@@ -173,14 +175,20 @@ fn an_outage_of_one_route_delays_nothing_on_the_other_and_names_its_server() {
 
 #[test]
 fn promotion_waits_for_all_active_mailboxes_and_keeps_the_queued_mail() {
-    let (node, old, down) = (Node::start(), Sink::start(), free_address());
+    let (node, down) = (Node::start(), free_address());
+    let (old, _) = callout::server(|local| local == "bob");
     serve(&node, &old.route(), &down.to_string());
     change(&node, "--add jane");
     send(&node, JANE);
     send(&node, "bob@acme.test");
     let promote =
         |options: &[&str]| node.try_admin(&[&["domain", "promote", "acme.test"], options].concat());
-    eventually("a known recipient", SOON, || !promote(&["--dry-run"]).status.success());
+    // A recipient is known at the latest when a later rejection has counted.
+    old.await_count(1, SOON);
+    send(&node, "gone@acme.test");
+    let is_counted =
+        || node.json(&["blacklist", "show", "gone@acme.test"])["rejections"] != json!([]);
+    eventually("the reports", SOON, is_counted);
     assert_fails(&promote(&[]), "not on the second route: bob");
     change(&node, "--add bob");
     assert!(promote(&[]).status.success());
@@ -196,36 +204,27 @@ fn promotion_waits_for_all_active_mailboxes_and_keeps_the_queued_mail() {
 #[test]
 fn an_invalid_route_or_list_changes_nothing() {
     let node = Node::start();
-    node.serve("acme.test", "192.0.2.1:25");
+    node.serve("acme.test", "198.51.100.1:25");
     let file = node.folder().join("moved.txt");
     let set = |lines: &str, more: &[&str]| {
         std::fs::write(&file, lines).unwrap();
         let words = ["domain", "set", "acme.test", "--second-recipients", file.to_str().unwrap()];
         node.try_admin(&[&words, more].concat())
     };
-    let (before, route) = (run(&node, "export"), ["--second-route", "192.0.2.2:25"]);
+    let (before, route) = (run(&node, "export"), ["--second-route", "198.51.100.2:25"]);
     assert_fails(&set("jane\n", &[]), "has no second route");
     assert_fails(&set("jane\nbob@other.test\n", &route), "line 2");
     assert_fails(&set("jane\n", &["--second-route", "mx"]), "mx");
+    assert_fails(&set("jane\n", &["--second-route", &node.smtp().to_string()]), "would loop");
     assert_eq!(run(&node, "export"), before);
     assert!(set("\u{feff}Jane@acme.test\r\n\r\n# later\r\nbob\r\n", &route).status.success());
     assert_eq!(run(&node, "domain recipients acme.test --second"), "bob\njane\n");
 }
 
 #[test]
-fn a_second_route_is_checked_for_loops_like_a_first_one() {
-    let (node, old) = (Node::start(), Sink::start());
-    serve(&node, &old.route(), &node.smtp().to_string());
-    change(&node, "--add jane");
-    send(&node, JANE);
-    let line = node.await_log("to=<jane@acme.test>");
-    assert!(line.contains("status=deferred") && line.contains("loop"), "{line}");
-}
-
-#[test]
 fn export_and_apply_carry_the_list_and_a_panel_cannot_change_it() {
     let node = Node::start();
-    serve(&node, "192.0.2.1:25", "192.0.2.2:25");
+    serve(&node, "198.51.100.1:25", "198.51.100.2:25");
     change(&node, "--add jane");
     let file = run(&node, "export");
     assert!(file.contains("second_recipients = [\"jane\"]"), "{file}");
@@ -235,12 +234,12 @@ fn export_and_apply_carry_the_list_and_a_panel_cannot_change_it() {
 
     let panel = |fields: &str| {
         let text = format!("[customers.b]\n[domains.'b.test']\ncustomer = 'b'\n{fields}\n# end\n");
-        outcome(&apply(&node, &text, &["--source", "p", "--restricted", "--route", "192.0.2.1"]))
+        outcome(&apply(&node, &text, &["--source", "p", "--restricted", "--route", "198.51.100.1"]))
     };
     assert_eq!(panel("").0, 0);
-    run(&node, "domain set b.test --second-route 192.0.2.2:25");
+    run(&node, "domain set b.test --second-route 198.51.100.2:25");
     run(&node, "domain recipients b.test --second --add ann");
-    for field in ["second_route = '192.0.2.9'", "second_recipients = ['bob']"] {
+    for field in ["second_route = '198.51.100.9'", "second_recipients = ['bob']"] {
         let (code, printed) = panel(field);
         assert!(code != 0 && printed.contains("--restricted does not allow second_"), "{printed}");
     }
@@ -258,13 +257,13 @@ fn export_and_apply_carry_the_list_and_a_panel_cannot_change_it() {
 #[test]
 fn customers_and_operators_move_mailboxes_on_their_pages() {
     let node = Node::start();
-    serve(&node, "192.0.2.1:25", "192.0.2.2:25");
+    serve(&node, "198.51.100.1:25", "198.51.100.2:25");
     let moved = || run(&node, "domain recipients acme.test --second");
     let mut customer = Visitor::customer(&node, "acme");
     let mut submit = |mailboxes, route| {
         customer.press("/options", "Move", &[("mailboxes", mailboxes), ("route", route)])
     };
-    submit("jane@acme.test\r\nbob\r\n", "second").says("192.0.2.2:25: bob, jane");
+    submit("jane@acme.test\r\nbob\r\n", "second").says("198.51.100.2:25: bob, jane");
     submit("ann\r\n<b>@bolt.test", "second").says("<b>@bolt.test");
     submit("bob", "first");
     assert_eq!(moved(), "jane\n");

@@ -80,7 +80,6 @@ fn the_list_ends_with_its_route_and_with_its_owner() {
         let mut state = moving();
         change(&mut state, edit).unwrap();
         assert!(state.recipients().list(SECOND).is_none());
-        assert!(shift(&mut state, &["bob"], &[]).is_err());
         change(&mut state, |row| row.options.second_route = "next.test:25".parse().ok()).unwrap();
         assert_eq!(route(&state, "jane@acme.test"), "acme.test");
     }

@@ -8,6 +8,7 @@ mod lists;
 mod local_part;
 mod observations;
 mod outage;
+mod routes;
 
 pub(super) use answers::CalloutCache;
 pub use answers::RecipientAnswer;

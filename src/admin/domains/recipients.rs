@@ -2,13 +2,14 @@
 
 use mxfleet_inbound::policy::list;
 use mxfleet_state::State;
+use mxfleet_state::domains::{Domain, second_route_name};
 use mxfleet_state::recipients::{RecipientList, RecipientsCommand};
 use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::super::protocol::ApiError;
-use super::{RecipientFile, no_such_domain, second};
+use super::{RecipientFile, no_such_domain};
 
 /// The size of a recipient list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -85,7 +86,7 @@ pub(super) fn listed(
     is_second: bool,
 ) -> Result<Vec<String>, ApiError> {
     if is_second {
-        let list = state.recipients().list(&second::route_name(state, domain)?);
+        let list = state.recipients().list(&second_route(state, domain)?);
         return Ok(list.iter().flat_map(|list| list.iter()).map(str::to_owned).collect());
     }
     match (state.recipients().list(domain), state.domains().get(domain)) {
@@ -97,6 +98,20 @@ pub(super) fn listed(
         ))),
         (None, None) => Err(no_such_domain(domain)),
     }
+}
+
+/// Returns the name of the second route of `domain`, or the error that it has none.
+fn second_route(state: &State, domain: &str) -> Result<String, ApiError> {
+    let row = state.domains().get(domain).ok_or_else(|| no_such_domain(domain))?;
+    row.promoted().map(|_| second_route_name(domain)).ok_or_else(|| no_second_route(row))
+}
+
+pub(super) fn no_second_route(row: &Domain) -> ApiError {
+    let name = &row.name;
+    ApiError::conflict(match row.alias_of() {
+        Some(target) => format!("{name} is an alias, whose mailboxes follow those of {target}"),
+        None => format!("{name} has no second route; set one with --second-route"),
+    })
 }
 
 /// Builds the command that adds and removes single recipients. Concurrent commands do not overwrite
@@ -119,7 +134,7 @@ pub(super) fn change(
     };
     let (add, remove) = (entries(add)?, entries(remove)?);
     let domain = match is_second {
-        true => second::route_name(state, &domain)?,
+        true => second_route(state, &domain)?,
         false => listed(state, &domain, false).map(|_| domain)?,
     };
     Ok(RecipientsCommand::Change { domain, add, remove })

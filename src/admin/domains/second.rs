@@ -13,7 +13,8 @@ use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{DomainArgs, no_such_domain, recipients};
+use super::recipients::{self, no_second_route};
+use super::{DomainArgs, no_such_domain};
 use crate::Answer;
 use crate::own::Own;
 use crate::protocol::ApiError;
@@ -34,20 +35,6 @@ pub struct SecondRecipientFile {
     /// The lines of the file with the recipients of the second route.
     #[arg(skip)]
     pub second_entries: Option<Vec<String>>,
-}
-
-/// Returns the name of the second route of `domain`, or the error that it has none.
-pub(super) fn route_name(state: &State, domain: &str) -> Answer<String> {
-    let row = state.domains().get(domain).ok_or_else(|| no_such_domain(domain))?;
-    row.promoted().map(|_| second_route_name(domain)).ok_or_else(|| no_second_route(row))
-}
-
-fn no_second_route(row: &Domain) -> ApiError {
-    let name = &row.name;
-    ApiError::conflict(match row.alias_of() {
-        Some(target) => format!("{name} is an alias, whose mailboxes follow those of {target}"),
-        None => format!("{name} has no second route; set one with --second-route"),
-    })
 }
 
 /// Returns the step that gives the domain `row` the list in `args`, or `None` if the list stays.

@@ -11,6 +11,7 @@
 //!
 //! **Invariant:** the lock on the queue's state is not held during I/O or an `await`.
 
+mod arrival;
 mod bounce;
 mod crashes;
 mod delays;
@@ -50,17 +51,17 @@ pub use interface::{
     DelayReport, DelayedRecipients, Holders, LocalDelivery, Recovery, ReportOutcome, Reporter,
 };
 use mxfleet_base::config::Limits;
-use mxfleet_base::share::{Author, Party, Pool, Resource};
+use mxfleet_base::share::{Pool, Resource};
 use mxfleet_base::smtp::{Destination, Enhanced};
 use mxfleet_base::system::clock::{self, micros, wall_time};
 use mxfleet_base::system::queue_clock::{QueueClock, Timeline};
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::attempts;
-use mxfleet_base::telemetry::delivery_log::{self, Acceptance, Delays, DuplicateCause, Status};
+use mxfleet_base::telemetry::delivery_log::{self, Delays, DuplicateCause, Status};
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_spool::{EntryId, Message, Queued, ReadError, Spool};
+use mxfleet_state::State;
 use mxfleet_state::domains::Period;
-use mxfleet_state::{State, settings};
 use mxfleet_util::UnixTime;
 use mxfleet_util::workers::{Supervisor, worker};
 use mxfleet_util::{Added, Ticks, spawn_blocking};
@@ -71,7 +72,7 @@ pub use requeue::PARALLEL_MAX;
 pub use results::truncate_reply;
 use servers::connection_limit;
 use state::{Job, QueueState};
-use suspended::{SuspendedSearch, log_suspended};
+use suspended::SuspendedSearch;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -82,7 +83,7 @@ use crate::OwnHost;
 use crate::attempt::ReturnPaths;
 use crate::health::ServerHealth;
 use crate::route::{affects_deliveries, has_same_smarthost, is_unchanged};
-use crate::schedule::{Due, Flow, NewJob, Permit, Recipients, Schedule, ScheduleLimits};
+use crate::schedule::{Permit, Schedule, ScheduleLimits};
 
 /// How often messages that could not be read at startup are read again.
 const REREAD_PAUSE: Duration = Duration::from_mins(1);
@@ -325,67 +326,6 @@ impl QueueManager {
 }
 
 impl Engine {
-    fn accept(self: &Arc<Self>, queued: Queued) {
-        let envelope = Arc::clone(&queued.envelope);
-        self.host.log.accepted(&Acceptance {
-            id: &queued.id.to_string(),
-            envelope: &envelope,
-            bytes: queued.bytes,
-        });
-        let view = self.host.cluster.view();
-        let (id, bytes) = (queued.id, queued.bytes);
-        let due = if queued.hold.is_held() { Due::Held } else { Due::Fresh };
-        let mut destinations = Vec::new();
-        for (to, recipients) in envelope.by_destination(|_| true) {
-            match to.routed_by(&view).and_then(|row| view.second_list_version(row)) {
-                Some(_) => destinations.extend(envelope.by_route(&view, &to, &recipients)),
-                None => destinations.push((to, recipients)),
-            }
-        }
-        destinations.retain(|(_, recipients)| !recipients.is_empty());
-        let delimiters = view.settings().get(settings::recipient::DELIMITER);
-        let flows = destinations.iter().map(|(_, to)| Flow::of(&envelope, to, delimiters));
-        let flows: Vec<Flow> = flows.collect();
-        let (is_reputable, author) = (envelope.is_reputable(), Author::of(&envelope));
-        let suspended = self.update(|state, now| {
-            let (mut jobs, mut suspended) = (0, Vec::new());
-            for ((destination, recipients), flow) in destinations.iter().zip(flows) {
-                // Mail for a suspended destination gets no attempt, so the log shows at once why it
-                // waits.
-                let error = state.schedule.last_error(destination);
-                if let Some(error) = error.filter(|_| !queued.hold.is_held()) {
-                    suspended.push((recipients, error));
-                }
-                let Some(recipients) = Recipients::new(recipients) else { continue };
-                let limit = connection_limit(&view, destination);
-                let party = Party::of_mail(destination.owner(), author);
-                let arrival = NewJob {
-                    id,
-                    destination,
-                    recipients,
-                    bytes,
-                    flow,
-                    is_reputable,
-                    due,
-                    limit,
-                    party,
-                };
-                jobs += u32::from(state.schedule.add(arrival, now));
-            }
-            // The text is still in memory, so a first attempt that begins soon need not read the
-            // disk.
-            state.cache_message(queued, jobs, &destinations, now);
-            suspended
-        });
-        // A mailbox may have moved since `view`, and the search for its mail have missed this one.
-        if !self.host.cluster.view().domains().has_same_rows(view.domains()) {
-            self.note_misrouted([id]);
-        }
-        for (recipients, error) in suspended {
-            log_suspended(&self.host.log, id, &envelope, recipients, &error);
-        }
-    }
-
     fn health(&self) -> &ServerHealth {
         self.host.client.health()
     }

@@ -11,7 +11,6 @@ use mxfleet_util::codec::{self, CodecError, Kind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::domains::domain_of_route;
 use crate::{State, TABLES};
 
 #[cfg(any(test, feature = "testing"))]
@@ -112,7 +111,7 @@ impl State {
     /// Computes what is not saved, once all tables are loaded.
     pub(crate) fn derive_from_tables(&mut self) {
         self.derive_from_settings();
-        for domain in self.recipient_lists.names().map(domain_of_route) {
+        for domain in self.recipient_lists.domains() {
             self.domains.restore_list(domain, self.recipient_lists.bytes_of(domain));
         }
     }

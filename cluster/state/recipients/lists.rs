@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::split_extension;
 use crate::collections::{Sharded, Staging};
-use crate::domains::{SECOND_PREFIX, route_label, second_route_name};
+use crate::domains::{SECOND_PREFIX, domain_of_route, route_label, second_route_name};
 use crate::parts::{Reader, Writer, in_pieces};
 use crate::table::Table;
 use crate::text::TEXT_OVERHEAD_BYTES;
@@ -319,9 +319,9 @@ impl RecipientLists {
         true
     }
 
-    /// Returns the names of the routes that have a list.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.lists.sorted().into_iter().map(|row| &*row.key)
+    /// Returns the domain of each list.
+    pub(crate) fn domains(&self) -> impl Iterator<Item = &str> {
+        self.lists.sorted().into_iter().map(|row| domain_of_route(&row.key))
     }
 
     /// Returns the recipient lists in pieces for a snapshot, sorted by domain.

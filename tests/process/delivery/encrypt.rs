@@ -67,7 +67,7 @@ fn each_delivery_leaves_evidence_of_its_encryption() {
     let line = node.await_log("Verified TLS connection established to");
     assert!(line.ends_with("TLSv1.3 with a certificate for mail.test"), "{line}");
     node.await_log("Untrusted TLS connection established to");
-    let parts = "50% (1 of 2) from senders, 100% (2 of 2) to the mail servers";
+    let parts = "50% (1 of 2) from senders, and 100% (2 of 2) to the mail servers";
     eventually(parts, SOON, || customer.get("/domains/acme.test").text().contains(parts));
 }
 

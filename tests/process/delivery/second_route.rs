@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Barrier};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::fixtures::access::run;
 use crate::support::fixtures::apply::{apply, changed, outcome};
@@ -24,6 +24,10 @@ fn serve(node: &Node, first: &str, second: &str) {
 
 fn change(node: &Node, options: &str) {
     run(node, &format!("domain recipients acme.test --second {options}"));
+}
+
+fn moved(node: &Node, domain: &str) -> Value {
+    node.json(&["domain", "recipients", domain, "--second"])
 }
 
 /// Waits for `count` messages, and returns their recipients in alphabetical order.
@@ -218,7 +222,7 @@ fn an_invalid_route_or_list_changes_nothing() {
     assert_fails(&set("jane\n", &["--second-route", &node.smtp().to_string()]), "would loop");
     assert_eq!(run(&node, "export"), before);
     assert!(set("\u{feff}Jane@acme.test\r\n\r\n# later\r\nbob\r\n", &route).status.success());
-    assert_eq!(run(&node, "domain recipients acme.test --second"), "bob\njane\n");
+    assert_eq!(moved(&node, "acme.test"), json!(["bob", "jane"]));
 }
 
 #[test]
@@ -244,7 +248,7 @@ fn export_and_apply_carry_the_list_and_a_panel_cannot_change_it() {
         assert!(code != 0 && printed.contains("--restricted does not allow second_"), "{printed}");
     }
     assert_eq!(panel("").0, 0);
-    assert_eq!(run(&node, "domain recipients b.test --second"), "ann\n");
+    assert_eq!(moved(&node, "b.test"), json!(["ann"]));
     assert_fails(
         &node.try_admin(&["domain", "promote", "b.test"]),
         "would set the old route again",
@@ -258,18 +262,19 @@ fn export_and_apply_carry_the_list_and_a_panel_cannot_change_it() {
 fn customers_and_operators_move_mailboxes_on_their_pages() {
     let node = Node::start();
     serve(&node, "198.51.100.1:25", "198.51.100.2:25");
-    let moved = || run(&node, "domain recipients acme.test --second");
     let mut customer = Visitor::customer(&node, "acme");
+    let options = customer.get("/options");
+    let options = customer.follow(&options, "Move mailboxes of acme.test");
     let mut submit = |mailboxes, route| {
-        customer.press("/options", "Move", &[("mailboxes", mailboxes), ("route", route)])
+        customer.post(&options.form("Move", &[("mailboxes", mailboxes), ("route", route)]))
     };
     submit("jane@acme.test\r\nbob\r\n", "second").says("198.51.100.2:25: bob, jane");
     submit("ann\r\n<b>@bolt.test", "second").says("<b>@bolt.test");
     submit("bob", "first");
-    assert_eq!(moved(), "jane\n");
+    assert_eq!(moved(&node, "acme.test"), json!(["jane"]));
     let (mut operator, page) =
         (Visitor::operator(&node, "admin"), "/recipients?address=jane@acme.test");
     operator.press(page, "Move to the first route", &[]).says("The mailbox has moved");
-    assert_eq!(moved(), "");
+    assert_eq!(moved(&node, "acme.test"), json!([]));
     Visitor::operator(&node, "support").get(page).lacks("Move to the");
 }

@@ -21,6 +21,8 @@ fn the_file_has_every_field_of_domains_and_customers() {
         "ownership",
         "mta_sts_check",
         "incident",
+        "second_incident",
+        "second_recipient_list",
         "maintenance",
         "uncounted_rejection",
     ];

@@ -88,7 +88,7 @@ fn a_row_can_be_copied_and_null_restores_defaults() {
     let api = Api::start();
     let values = |name: &str| {
         let mut row = api.domain(name);
-        let own = ["name", "version", "recipient_list", "ownership"];
+        let own = ["name", "version", "recipient_list", "second_recipient_list", "ownership"];
         row.as_object_mut().unwrap().retain(|field, _| !own.contains(&field.as_str()));
         row
     };

@@ -193,7 +193,8 @@ fn transports_of_addresses_become_a_second_route_if_they_name_one_server() {
     let done = import(&folder, None);
     let node = applied(&folder, &done);
     assert_eq!(node.json(&["domain", "show", "a.test"])["second_route"], "192.0.2.7:25");
-    assert_eq!(node.admin(&["domain", "recipients", "a.test", "--second"]), "jane\njoe\n");
+    let moved = node.json(&["domain", "recipients", "a.test", "--second"]);
+    assert_eq!(moved, serde_json::json!(["jane", "joe"]));
     assert!(node.json(&["domain", "show", "b.test"])["second_route"].is_null());
     let notes = stderr(&done);
     for address in ["ann@a.test", "jane@b.test", "joe@b.test"] {

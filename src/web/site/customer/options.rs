@@ -127,6 +127,8 @@ pub(super) fn cards(
         }
         @if let Some(domain) = domain && let Some(second) = &domain.options.second_route {
             (card("Second route", &forms.second_route(domain, second)))
+        } @else {
+            (forms.second_route_links())
         }
         (card("Allowed and blocked senders", &forms.senders(listing)))
         @if can_test && login.has(Permission::Assist) {
@@ -273,6 +275,20 @@ impl Forms<'_> {
                 aria-label={ "Remove the rule for " (sender) } { "Remove" }
         };
         post_button(&self.path("senders"), &[("domain", self.name), ("sender", sender)], &button)
+    }
+
+    /// Renders links to the domains with a second route. A mailbox belongs to only one of them.
+    fn second_route_links(&self) -> Markup {
+        let has_second = |domain: &&&Domain| domain.options.second_route.is_some();
+        let domains = Vec::from_iter(self.domains.iter().filter(has_second));
+        let links = html! {
+            @for domain in &domains {
+                p { a href={ (self.path("options")) "?domain=" (domain.name) } {
+                    "Move mailboxes of " (readable(&domain.name))
+                } }
+            }
+        };
+        html! { @if !domains.is_empty() { (card("Second route", &links)) } }
     }
 
     fn second_route(&self, domain: &Domain, second: &Route) -> Markup {

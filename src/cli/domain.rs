@@ -48,7 +48,13 @@ pub(super) fn run(
                 let rows = recipients.iter().map(|recipient| cells![recipient]);
                 return output.table(&recipients, &["RECIPIENT"], rows);
             }
-            let (name, done) = (name.clone(), if *second { "moved" } else { "added or removed" });
+            let done = match (*second, add.is_empty(), remove.is_empty()) {
+                (true, false, true) => "moved to the second route",
+                (true, true, false) => "moved to the first route",
+                (true, _, _) => "moved",
+                (false, _, _) => "added or removed",
+            };
+            let name = name.clone();
             let changed: Changed = client.call(&Call::Domain(call))?;
             let message = format!("{} of {name} {done}", pluralize(changed.changed, "recipient"));
             return output.message(&changed, &message);
@@ -253,14 +259,15 @@ fn options(domain: &DomainRow) -> Vec<String> {
     });
     let list = domain.observed.recipient_list.map(|list| match list.patterns {
         0 => format!("{} valid recipients", list.addresses),
-        patterns => format!("{} valid recipients, {patterns} patterns", list.addresses),
+        n => format!("{} valid recipients, {}", list.addresses, pluralize(n as u64, "pattern")),
     });
     let source = domain.observed.source.iter().map(|name| format!("source {name}"));
     let second = domain.observed.second_recipient_list.map(|list| {
-        format!(
-            "{} on the second route",
-            pluralize((list.addresses + list.patterns) as u64, "recipient")
-        )
+        let moved = pluralize(list.addresses as u64, "recipient");
+        match list.patterns {
+            0 => format!("{moved} on the second route"),
+            n => format!("{moved} and {} on the second route", pluralize(n as u64, "pattern")),
+        }
     });
     source.chain(list).chain(options).chain(second).collect()
 }

@@ -198,6 +198,10 @@ impl Server {
         })
     }
 
+    pub(crate) fn has_second_route(&self) -> bool {
+        SECOND_SERVERS.iter().any(|second| second.customer == self.customer)
+    }
+
     pub(crate) fn is_dead(&self) -> bool {
         matches!(*self.condition.lock(), Condition::Dead(_))
     }

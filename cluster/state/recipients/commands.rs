@@ -66,8 +66,15 @@ impl TableCommand for RecipientsCommand {
                 state.domains.touch(at, domain_of_route(domain))
             }
             Self::Change { domain, add, remove } => {
-                let count =
-                    change_list(state, domain, |lists| lists.change(at, domain, add, remove))?;
+                let count = change_list(state, domain, |lists| {
+                    let mut changed = lists.clone();
+                    let count = changed.change(at, domain, add, remove)?;
+                    if let Some(domain) = domain.strip_prefix(SECOND_PREFIX) {
+                        changed.keep_valid(at, domain, remove)?;
+                    }
+                    *lists = changed;
+                    Ok(count)
+                })?;
                 if count > 0 {
                     state.domains.touch(at, domain_of_route(domain))?;
                 }

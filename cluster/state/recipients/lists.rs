@@ -49,6 +49,15 @@ pub(crate) struct ListPiece {
 }
 
 impl RecipientList {
+    /// Returns those `entries` of a second route that are valid recipients only while they are on
+    /// it, because this list lacks them. `*` makes no recipient valid.
+    pub fn lacking<'a>(
+        &self,
+        entries: impl Iterator<Item = &'a str>,
+    ) -> impl Iterator<Item = &'a str> {
+        entries.filter(|entry| *entry != "*" && !self.has(entry))
+    }
+
     /// Creates the recipient list that an upload of `entries` would produce.
     pub fn new(entries: &[String]) -> Self {
         Self::from_entries(0, entries.iter().map(String::as_str).collect())
@@ -282,6 +291,19 @@ impl RecipientLists {
             self.put(domain, new)?;
         }
         Ok(count as u64)
+    }
+
+    /// Adds `entries`, which leave the second route of `domain`, to its list of valid recipients.
+    pub(super) fn keep_valid(
+        &mut self,
+        at: u64,
+        domain: &str,
+        entries: &[String],
+    ) -> CommandResult {
+        let Some(list) = self.get(domain) else { return Ok(0) };
+        let lacking =
+            Vec::from_iter(list.lacking(entries.iter().map(String::as_str)).map(str::to_owned));
+        self.change(at, domain, &lacking, &[])
     }
 
     fn put(&mut self, domain: &str, list: RecipientList) -> Result<(), CommandError> {

@@ -269,8 +269,9 @@ pub struct RecipientFile {
     /// The lines of the recipient file.
     #[arg(skip)]
     pub entries: Option<Vec<String>>,
-    /// Accept an empty file, so that all mail is rejected, except to postmaster
-    #[arg(long, requires = "recipients", help_heading = "Recipients")]
+    /// Accept an empty file, so that all mail is rejected, except to postmaster. With
+    /// --second-recipients, all mail takes the first route
+    #[arg(long, help_heading = "Recipients")]
     pub allow_empty: bool,
     /// Accept a recipient list that drops more than 10% of the old one, or a pattern in use
     #[arg(long, requires = "recipients", help_heading = "Recipients")]
@@ -323,7 +324,8 @@ Recipients { name, add, remove, entries: entries @ Some(_), force, second } => C
 };
 Promote { name, force } => Changed = {
     let (name, state) = (domain_name(&name)?, admin.current_state().await?);
-    admin.change(second::promotion(&state, &name, force, admin.now().time())?, options).await?
+    let steps = second::promotion(&state, &name, force, admin.now().time())?;
+    admin.take_steps(steps, state.domains().version(&name), options).await?
 };
 Onboarding { name, server, test } => OnboardingRow =
     onboarding::answer(admin, &name, server.as_deref(), test.as_deref(), options).await?;
@@ -407,8 +409,11 @@ async fn with_warnings(admin: &Admin, name: &str, args: &DomainArgs, changed: Ch
     if changed.changed > 0 && args.values.route.is_some() {
         changed = changed.warn(route_warning(admin, name).await);
     }
-    if changed.changed > 0 && explicit_value(&args.values.second_route).is_some() {
-        changed = changed.warn(route_warning(admin, &second_route_name(name)).await);
+    let second = state.domains().route(&second_route_name(name));
+    if let Some(second) =
+        second.filter(|_| changed.changed > 0 && args.values.second_route.is_some())
+    {
+        changed = changed.warn(route_warning(admin, &second.name).await);
     }
     match state.domains().get(name).filter(|_| args.values.mta_sts.is_some() && changed.changed > 0)
     {

@@ -67,9 +67,9 @@ pub(in super::super) fn plan(
             None
         });
     let second_list =
-        second::list_step(state, is_new_period, &domain, args).unwrap_or_else(|error| {
+        second::list_steps(state, is_new_period, &domain, args).unwrap_or_else(|error| {
             faults.push(FieldError::new(second::FIELD, error));
-            None
+            Vec::new()
         });
     if !faults.is_empty() {
         return Err(faults);

@@ -110,7 +110,7 @@ pub(super) fn no_second_route(row: &Domain) -> ApiError {
     let name = &row.name;
     ApiError::conflict(match row.alias_of() {
         Some(target) => format!("{name} is an alias, whose mailboxes follow those of {target}"),
-        None => format!("{name} has no second route; set one with --second-route"),
+        None => format!("{name} has no second route; an operator can set one with --second-route"),
     })
 }
 

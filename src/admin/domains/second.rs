@@ -1,6 +1,7 @@
 //! Plans the changes of a second route: who takes it, and its promotion to the first route. This
 //! module does no I/O.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -18,7 +19,7 @@ use super::{DomainArgs, no_such_domain};
 use crate::Answer;
 use crate::own::Own;
 use crate::protocol::ApiError;
-use crate::steps::Step;
+use crate::steps::{Step, WHOLE_ROW};
 
 /// The name of the list in the API and in files for `apply`.
 pub(super) const FIELD: &str = "second_recipients";
@@ -37,17 +38,26 @@ pub struct SecondRecipientFile {
     pub second_entries: Option<Vec<String>>,
 }
 
-/// Returns the step that gives the domain `row` the list in `args`, or `None` if the list stays.
-pub(super) fn list_step(
+/// Returns the steps that give the domain `row` the list in `args`, and that keep the recipients
+/// valid which leave its second route.
+pub(super) fn list_steps(
     state: &State,
     is_new_period: bool,
     row: &Domain,
     args: &DomainArgs,
-) -> Answer<Option<Step>> {
+) -> Answer<Vec<Step>> {
+    let (name, none) = (second_route_name(&row.name), RecipientList::default());
+    let old = state.recipients().list(&name).filter(|_| !is_new_period).unwrap_or(&none);
+    // A list of valid recipients that comes with the change is complete.
+    let has_list =
+        args.list.entries.is_some() || args.values.recipients.is_some() || args.no_recipients;
+    let keep_valid = |leaving: &[&str]| keep_valid(state, row, leaving).filter(|_| !has_list);
     let has_route = row.promoted().is_some();
     let (entries, skipped) = match (&args.second.second_entries, &args.values.second_recipients) {
-        (None, None) => return Ok(None),
-        (None, Some(Own(None))) if !has_route => return Ok(None),
+        (None, None | Some(Own(None))) if !has_route => {
+            return Ok(Vec::from_iter(keep_valid(&Vec::from_iter(old.iter()))));
+        }
+        (None, None) => return Ok(Vec::new()),
         (Some(_), Some(_)) => {
             return Err(ApiError::invalid(
                 "set only one of `second_recipients` and `second_entries`",
@@ -59,11 +69,15 @@ pub(super) fn list_step(
             (recipients::parse_exact(&row.name, all.as_deref().unwrap_or_default())?, None)
         }
     };
-    let (name, none) = (second_route_name(&row.name), RecipientList::default());
-    let old = state.recipients().list(&name).filter(|_| !is_new_period).unwrap_or(&none);
     let new = RecipientList::new(&entries);
     if old.iter().eq(new.iter()) {
-        return Ok(None);
+        return Ok(Vec::new());
+    }
+    if entries.is_empty() && args.second.second_entries.is_some() && !args.list.allow_empty {
+        return Err(ApiError::invalid(
+            "nothing was changed: the list is empty, so all mail would take the first route again. \
+             Add --allow-empty to do that",
+        ));
     }
     // A file with only the next batch would be a natural mistake.
     let delimiters = state.settings().get(settings::recipient::DELIMITER);
@@ -76,13 +90,38 @@ pub(super) fn list_step(
         )
     });
     let warnings = skipped.into_iter().chain(returning).collect();
-    Ok(Some(Step::replace_recipient_list(FIELD, row, name, entries, warnings)))
+    let step = Step::replace_recipient_list(FIELD, row, name, entries, warnings);
+    Ok(keep_valid(&back).into_iter().chain([step]).collect())
+}
+
+/// Returns the step that adds the entries `leaving` the second route to the domain's list of valid
+/// recipients. An export from the old server lacks them, and their mail would be rejected.
+fn keep_valid(state: &State, row: &Domain, leaving: &[&str]) -> Option<Step> {
+    let list = state.recipients().list(&row.name).filter(|_| row.alias_of().is_none())?;
+    let lacking = Vec::from_iter(list.lacking(leaving.iter().copied()));
+    (!lacking.is_empty()).then(|| {
+        let warning = format!("added to the recipient list: {}", abbreviated_list(&lacking));
+        let entries = list.iter().chain(lacking).map(str::to_owned).collect();
+        Step::replace_recipient_list("recipients", row, row.name.clone(), entries, vec![warning])
+    })
 }
 
 /// Parses the lines of a file. It may skip no address, whose mail would go to the wrong server.
 fn parse(domain: &str, lines: &[String]) -> Answer<(Vec<String>, Option<String>)> {
     let list::ParsedList { entries, left_out } =
         list::parse(domain, lines).map_err(|error| ApiError::invalid(error.to_string()))?;
+    // In a table of Postfix, the address of a line may be one that stays.
+    let transports = lines.iter().filter(|line| !line.trim_start().starts_with('#'));
+    let transports = transports.filter_map(|line| line.split_whitespace().nth(1));
+    let transports =
+        BTreeSet::from_iter(transports.filter(|it| it.contains(':') && !it.contains('@')));
+    if transports.len() > 1 {
+        return Err(ApiError::invalid(format!(
+            "nothing was changed: the list names several transports ({}); keep only the lines of \
+             the second route",
+            abbreviated_list(&Vec::from_iter(transports))
+        )));
+    }
     if left_out.has_address() {
         return Err(ApiError::invalid(format!(
             "nothing was changed: the list may have only addresses of {domain}, and this would be \
@@ -92,14 +131,14 @@ fn parse(domain: &str, lines: &[String]) -> Answer<(Vec<String>, Option<String>)
     Ok((entries, (!left_out.is_empty()).then(|| format!("second route of {domain}: {left_out}"))))
 }
 
-/// Returns the command that makes the second route of `domain` the first. Without `force`, it fails
+/// Returns the steps that make the second route of `domain` the first. Without `force`, it fails
 /// if a recipient on the first route has received mail lately, or if a source would undo it.
 pub(super) fn promotion(
     state: &State,
     domain: &str,
     force: bool,
     now: UnixTime,
-) -> Answer<DomainCommand> {
+) -> Answer<Vec<Step>> {
     let row = state.domains().get(domain).ok_or_else(|| no_such_domain(domain))?;
     let promoted = row.promoted().ok_or_else(|| no_second_route(row))?;
     let source = state.sources().source_of(&SourceRow::Domain(row.name.clone()));
@@ -120,5 +159,9 @@ pub(super) fn promotion(
             abbreviated_list(&left)
         )));
     }
-    Ok(DomainCommand::Set { name: row.name.clone(), change: DomainChange::between(row, &promoted) })
+    let moved = state.recipients().list(&second_route_name(domain));
+    let valid = keep_valid(state, row, &Vec::from_iter(moved.iter().flat_map(|list| list.iter())));
+    let change = DomainChange::between(row, &promoted);
+    let set = Step::new(WHOLE_ROW, DomainCommand::Set { name: row.name.clone(), change });
+    Ok([set].into_iter().chain(valid).collect())
 }

@@ -80,8 +80,8 @@ pub(super) async fn summary(
     scope: &Scope,
     destinations_max: usize,
 ) -> Answer<(QueueSummary, usize)> {
-    let (state, domain) =
-        (queue.state(), scope.domain.as_deref().map(parse_destination).transpose()?);
+    let state = queue.state();
+    let domain = scope.domain.as_deref().map(|text| parse_destination(&state, text)).transpose()?;
     let target = domain.as_ref().and_then(|name| state.target_of(name.relayed_domain()?));
     let is_wanted = |to: &Destination| {
         let row = || to.row(&state);

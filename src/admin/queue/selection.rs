@@ -36,7 +36,7 @@ pub(super) enum Reading {
 /// Conditions for messages, which must all hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 pub struct Conditions {
-    /// Only messages to this domain; `delete` and `bounce` leave their other recipients queued
+    /// Only messages to this domain, or to its route `first:DOMAIN` or `second:DOMAIN`; `delete` and `bounce` leave their other recipients queued
     #[arg(long)]
     pub domain: Option<String>,
     /// Only messages from this address or domain in MAIL FROM; `<>` selects bounces
@@ -165,7 +165,8 @@ impl Conditions {
             parsed
                 .map_err(|_| ApiError::invalid(format!("{text} is not an IP address or a network")))
         };
-        let mut destination = self.domain.as_deref().map(parse_destination).transpose()?;
+        let mut destination =
+            self.domain.as_deref().map(|text| parse_destination(state, text)).transpose()?;
         // The mail of an alias, or of a subdomain of a wildcard, waits under another name.
         let has_no_queue = |name: &str| {
             state.row_of(name).is_some_and(|row| row.name != name || row.alias_of().is_some())
@@ -314,8 +315,12 @@ pub(super) fn parse_queue_id(text: &str) -> Result<EntryId, ApiError> {
         .map_err(|_| ApiError::invalid(format!("{} is not a queue ID", text.escape_debug())))
 }
 
-/// Parses a destination in the form in which `queue summary` shows it.
-pub(super) fn parse_destination(text: &str) -> Result<Destination, ApiError> {
+/// Parses a destination in the form in which `queue summary` shows it. A domain stands for both of
+/// its routes, and `first:DOMAIN` for one.
+pub(super) fn parse_destination(state: &State, text: &str) -> Result<Destination, ApiError> {
+    if let Some(domain) = text.strip_prefix("first:") {
+        return Ok(Destination::for_domain(state, &domain_name(domain)?));
+    }
     Ok(match Destination::from(text) {
         Destination::Relayed(domain, owner) => {
             Destination::Relayed(domain_name(&domain)?.into(), owner)
@@ -323,7 +328,9 @@ pub(super) fn parse_destination(text: &str) -> Result<Destination, ApiError> {
         Destination::Generated(domain, owner) => {
             Destination::Generated(domain_name(&domain)?.into(), owner)
         }
-        Destination::Second(first) => parse_destination(&first.to_string())?.on_second_route(),
+        Destination::Second(first) => {
+            parse_destination(state, &first.to_string())?.on_second_route()
+        }
         other @ Destination::Subdomain(..) => other,
     })
 }

@@ -229,12 +229,19 @@ impl QueueManager {
         let mut summary = self.summary_of(|to| largest.contains(to));
         let answering = summary.destinations.iter_mut().filter(|found| found.error.is_none());
         for destination in answering.take(replies_max) {
-            let its =
-                Matcher { destination: Some(destination.destination()), ..Matcher::default() };
-            let oldest = self.list(&its, None, 1).await?;
-            let recipients = oldest.into_iter().flat_map(|entry| entry.recipients);
-            let mut waiting = recipients.filter(RecipientView::is_waiting);
-            destination.last_reply = waiting.find_map(|recipient| recipient.last_reply);
+            let to = destination.destination();
+            let oldest = self.with_schedule(|schedule| {
+                let id = schedule.jobs.list(Some(&to), None, 1).pop()?.id;
+                Some((id, schedule.jobs.recipients(id, &to)))
+            });
+            let Some((id, own)) = oldest else { continue };
+            let Some(message) = self.read_matching(id, &Matcher::default()).await? else {
+                continue;
+            };
+            // The message may also wait for other destinations, whose servers gave other replies.
+            let own = own.iter().filter_map(|index| recipient(self, &message, *index as usize));
+            destination.last_reply =
+                own.filter(RecipientView::is_waiting).find_map(|it| it.last_reply);
         }
         Ok((summary, omitted))
     }

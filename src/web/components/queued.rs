@@ -9,6 +9,7 @@ use mxfleet_admin::protocol::OnHost;
 use mxfleet_admin::queue::{FromHosts, QueueCall, QueuesSummary, Scope};
 use mxfleet_base::smtp::Destination;
 use mxfleet_delivery::queue::DestinationState;
+use mxfleet_state::incidents::Incident;
 
 /// The queued mail of all hosts that a caller may see, in total and by destination.
 pub(crate) struct Queues {
@@ -38,6 +39,7 @@ impl Queues {
             let sum = domains.entry(name.to_owned()).or_default();
             name.clone_into(&mut sum.name);
             sum.messages += row.messages as u64;
+            sum.on_second_route += if destination.is_second() { row.messages as u64 } else { 0 };
             sum.oldest_seconds = sum.oldest_seconds.max(row.oldest_seconds);
             sum.is_deferred |= row.state != DestinationState::Ok;
             sum.error = sum.error.take().or(row.error);
@@ -58,7 +60,9 @@ pub(crate) struct DomainQueue {
     /// The destination's name in the admin API. For customers' mail, this is the name in the domain
     /// table.
     pub(crate) name: String,
+    /// The sum of its queues. A message counts once for each route that it waits for.
     pub(crate) messages: u64,
+    on_second_route: u64,
     pub(crate) oldest_seconds: Option<u64>,
     /// Whether some host can deliver no mail at all to this destination. A single full mailbox does
     /// not count.
@@ -98,6 +102,14 @@ impl DomainQueues {
     /// Returns the number of messages that are queued for the destination `name`.
     pub(crate) fn messages(&self, name: &str) -> u64 {
         self.get(name).map_or(0, |queue| queue.messages)
+    }
+
+    /// Returns the number of messages that wait for the server of an incident.
+    pub(crate) fn delayed_by(&self, incident: &Incident<'_>) -> u64 {
+        self.get(incident.domain).map_or(0, |queue| match incident.route.is_second_route() {
+            true => queue.on_second_route,
+            false => queue.messages - queue.on_second_route,
+        })
     }
 
     /// Returns the names of the destinations to which some host can deliver no mail.

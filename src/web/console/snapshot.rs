@@ -137,7 +137,10 @@ impl FleetSnapshot {
                     ": " (health.label())
                 }
                 @if let Some(incident) = &incident { " since " (time(incident.since)) }
-                @if let Some(row) = queued { ". " (pluralize(row.messages, "message")) " queued" }
+                @if let Some(row) = queued {
+                    @let own = incident.as_ref().map(|it| self.queues.domains.delayed_by(it));
+                    ". " (pluralize(own.unwrap_or(row.messages), "message")) " queued"
+                }
                 "."
                 @if let Some(one) = incident {
                     @match one.cause {

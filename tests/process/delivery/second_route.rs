@@ -112,7 +112,7 @@ fn a_move_ends_the_blacklist_entry_and_kept_mail_follows() {
     change(&node, "--add jane");
     assert_eq!(listed(&node), ["gone@acme.test"]);
     assert!(rcpt(&node, JANE).starts_with("250"));
-    run(&node, "queue retry --failed --to jane@acme.test");
+    run(&node, "queue retry --failed --to jane@acme.test --as-listed");
     assert_eq!(recipients(&new, 1), [JANE]);
 }
 
@@ -206,6 +206,51 @@ fn promotion_waits_for_all_active_mailboxes_and_keeps_the_queued_mail() {
 }
 
 #[test]
+fn a_recipient_that_only_the_second_list_names_stays_valid_when_it_leaves_that_list() {
+    let node = Node::start();
+    node.serve("acme.test", "198.51.100.1:25");
+    let file = node.folder().join("list.txt");
+    std::fs::write(&file, "joe\n").unwrap();
+    run(&node, &format!("domain set acme.test --recipients {}", file.display()));
+    let by_file = format!("set acme.test --second-recipients {}", file.display());
+    for (local, leaving) in [
+        ("ann", "recipients acme.test --second --remove ann"),
+        ("bob", &by_file),
+        ("eve", "set acme.test --second-route default"),
+        ("jane", "promote acme.test"),
+    ] {
+        run(&node, "domain set acme.test --second-route 198.51.100.2:25");
+        change(&node, &format!("--add {local}"));
+        let (code, printed) = outcome(
+            &node.try_admin(&Vec::from_iter(["domain"].into_iter().chain(leaving.split(' ')))),
+        );
+        assert!(code == 0 && !printed.contains("cannot be delivered"), "{printed}");
+        assert!(rcpt(&node, &format!("{local}@acme.test")).starts_with("250"), "{leaving}");
+    }
+    assert!(rcpt(&node, "nobody@acme.test").starts_with("550"));
+}
+
+#[test]
+fn each_route_has_its_own_replies_and_can_be_selected() {
+    let [old, new] = ["old", "new"].map(|name| {
+        Sink::scripted(move |step| match step {
+            Step::Rcpt(_) => Action::Reply(format!("452 4.2.2 {name} is full")),
+            _ => Action::Default,
+        })
+    });
+    let node = Node::start();
+    serve(&node, &old.route(), &new.route());
+    change(&node, "--add jane");
+    assert_eq!(node.client().deliver("a@sender.test", &[JANE, "bob@acme.test"], TEXT).code, 250);
+    let has = |queue: &str, reply: &str| {
+        run(&node, "queue summary").lines().any(|row| row.starts_with(queue) && row.contains(reply))
+    };
+    eventually("both replies", SOON, || has("acme.test", "old is") && has("second:", "new is"));
+    run(&node, "queue delete --domain first:acme.test --yes");
+    assert!(!has("acme.test", "old is") && has("second:", "new is"));
+}
+
+#[test]
 fn an_invalid_route_or_list_changes_nothing() {
     let node = Node::start();
     node.serve("acme.test", "198.51.100.1:25");
@@ -220,9 +265,15 @@ fn an_invalid_route_or_list_changes_nothing() {
     assert_fails(&set("jane\nbob@other.test\n", &route), "line 2");
     assert_fails(&set("jane\n", &["--second-route", "mx"]), "mx");
     assert_fails(&set("jane\n", &["--second-route", &node.smtp().to_string()]), "would loop");
+    assert_fails(
+        &set("jane@acme.test smtp:[new]\nbob@acme.test smtp:[old]\n", &route),
+        "several transports",
+    );
     assert_eq!(run(&node, "export"), before);
     assert!(set("\u{feff}Jane@acme.test\r\n\r\n# later\r\nbob\r\n", &route).status.success());
+    assert_fails(&set("", &[]), "--allow-empty");
     assert_eq!(moved(&node, "acme.test"), json!(["bob", "jane"]));
+    assert!(set("", &["--allow-empty"]).status.success());
 }
 
 #[test]

@@ -216,13 +216,13 @@ fn check_progress(mail: &Mail, entries: &Entries, working: &[&Host]) {
     };
     let bounce_waits = mail.recipients.iter().any(is_awaited);
     let is_due = |to: &&Recipient| to.deliveries.is_empty() && !(to.is_rejected && bounce_waits);
-    for server in waiting.filter(is_due).map(|to| to.server) {
+    for to in waiting.filter(is_due) {
         // The time for which a host is down does not count for the age of its mail.
         let age_max = SETTINGS.lifetime + retry;
         if free + age_max < now() && injected::recent(age_max).next().is_none() {
             mail.fail("it still waits after queue.lifetime");
         }
-        let Some(since) = server.reliable_since() else { continue };
+        let Some(since) = to.server.reliable_since() else { continue };
         let is_undisturbed = since.is_zero() && injected::during(since..=now()).next().is_none();
         if since.max(free) + if is_undisturbed { REPORT } else { retry } > now() {
             continue;
@@ -235,6 +235,10 @@ fn check_progress(mail: &Mail, entries: &Entries, working: &[&Host]) {
             |host| faults.clone().all(|it| it.host == host && it.effect == Effect::DiskFull);
         if faults.clone().next().is_some_and(|first| is_full(first.host)) {
             mail.fail("it is not delivered, although only one disk is full");
+        }
+        // Without a quorum, a host must not take a rejection as final if the mailbox may have moved.
+        if to.is_rejected && to.server.has_second_route() {
+            continue;
         }
         // One of two hosts needs no quorum.
         let spares_owner = |fault: Injected| fault.host != mail.accepted_by && fault.is_downtime();

@@ -65,7 +65,7 @@ fn row(login: &Login, incident: &Incident<'_>, queues: &Queues) -> Markup {
             span {
                 @if incident.route.is_second_route() { "second route " (incident.route.route) ": " }
                 (describe_problem(incident.kind)) " since " (time(incident.since)) ", "
-                (pluralize(queues.domains.messages(incident.domain), "message")) " queued"
+                (pluralize(queues.domains.delayed_by(incident), "message")) " queued"
             }
             div .detail {
                 (reply(incident.reply))

@@ -48,8 +48,9 @@ impl Customer {
         let directory = scratch();
         let path = directory.path().display().to_string();
         output("chmod", &["755", &path]);
+        // By default, Exim leaves the eleventh message of a connection to its next queue run.
         let acl = format!(
-            "acl_smtp_rcpt = rcpt\nbegin acl\nrcpt:\n  \
+            "smtp_accept_queue_per_connection = 0\nacl_smtp_rcpt = rcpt\nbegin acl\nrcpt:\n  \
              accept condition = ${{if exists{{{path}/Exim-$local_part@$domain}}}}\n  \
              deny message = 5.1.1 User unknown\n"
         );

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use mxfleet_base::share::{Author, Party};
 use mxfleet_base::smtp::{Destination, Envelope};
+use mxfleet_cluster::timers;
 use mxfleet_spool::{EntryId, Message, ReadError};
 use mxfleet_state::{State, settings};
 use mxfleet_util::workers::idle;
@@ -18,7 +19,7 @@ use mxfleet_util::workers::idle;
 use super::Engine;
 use super::servers::{RouteServers, connection_limit};
 use super::state::QueueState;
-use crate::attempt::{Attempt, AttemptResults};
+use crate::attempt::{Attempt, AttemptResults, RecipientResult};
 use crate::schedule::{Due, Flow, JobState, NewJob, Recipients, Ticket};
 use crate::verdict::{Reason, RevisionCause, Verdict, revise};
 
@@ -78,29 +79,52 @@ impl Engine {
     }
 
     /// Turns a rejection into a deferral if the server may no longer be that of the mailbox.
-    pub(super) fn excuse_moved(
+    pub(super) async fn excuse_moved(
         &self,
         to: &Destination,
         servers: &mut RouteServers,
         attempt: &Attempt,
         judged: &mut AttemptResults,
     ) {
-        let (cluster, envelope) = (&self.host.cluster, &attempt.message.envelope);
+        let is_certain = self.learn_of_moves(to, judged).await;
         for result in &mut judged.results {
             let Verdict::Fail { reason, .. } = result.verdict else { continue };
-            let view = cluster.view();
-            let Some(row) = to.routed_by(&view) else { return };
-            // A host without a quorum would not know that the mailbox has moved.
-            let is_doubtful = reason == Reason::UnknownUser
-                && view.domains().second_route(row).is_some()
-                && !cluster.is_current();
-            if is_doubtful
-                || has_left(&view, to, envelope, result.recipient)
+            let view = self.host.cluster.view();
+            if to.routed_by(&view).is_none() {
+                return;
+            }
+            if (reason == Reason::UnknownUser && !is_certain)
+                || has_left(&view, to, &attempt.message.envelope, result.recipient)
                 || !servers.route.is_current(to, view)
             {
                 revise(&mut result.verdict, RevisionCause::Moved);
             }
         }
+    }
+
+    /// Waits until this host knows of each move that can explain the unknown users in `judged`.
+    /// Returns `false` if it may have missed one, because it has no quorum.
+    async fn learn_of_moves(&self, to: &Destination, judged: &mut AttemptResults) -> bool {
+        let cluster = &self.host.cluster;
+        let is_unknown = |result: &RecipientResult| {
+            matches!(result.verdict, Verdict::Fail { reason: Reason::UnknownUser, .. })
+        };
+        let has_two_routes = |view: &State| {
+            to.routed_by(view).is_some_and(|row| view.domains().second_route(row).is_some())
+        };
+        if !judged.results.iter().any(is_unknown) || !has_two_routes(&cluster.view()) {
+            return true;
+        }
+        if !cluster.is_current() {
+            return false;
+        }
+        // A delivery must be recorded at once, so the unknown users get the next transaction.
+        if judged.results.iter().any(RecipientResult::is_delivered) {
+            let unknown = judged.results.extract_if(.., |result| is_unknown(result));
+            judged.untried.extend(unknown.map(|result| result.recipient));
+            return true;
+        }
+        cluster.catch_up(timers::ANSWER_TIMEOUT).await
     }
 }
 

@@ -150,7 +150,7 @@ impl Engine {
         let facts = (server.connection.role(), delivered_at);
         let has_other = |one| servers.has_other_server(tried) || progress.is_deferred(one);
         let mut judged = self.judge(&attempt, responses, facts, has_other);
-        self.excuse_moved(permit.destination(), servers, &attempt, &mut judged);
+        self.excuse_moved(permit.destination(), servers, &attempt, &mut judged).await;
         judged.untried.extend(later);
         judged.is_separate = progress.form().is_separate;
         Transaction::Answered(attempt, judged)

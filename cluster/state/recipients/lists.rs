@@ -270,10 +270,15 @@ impl RecipientLists {
             return Err(CommandError::not_found(format!("{domain} has no recipient list")));
         };
         if let Some(entry) = remove.iter().find(|entry| !list.is_entry(entry)) {
-            return Err(CommandError::not_found(format!(
-                "{entry} is not on the recipient list of {}",
-                route_label(domain)
-            )));
+            let (label, pattern) =
+                (route_label(domain), list.patterns.iter().find(|it| matches(it, entry)));
+            return Err(CommandError::not_found(match pattern {
+                Some(pattern) => format!(
+                    "the recipient list of {label} has {entry} only by the pattern {pattern}; \
+                     replace that with the recipients that stay"
+                ),
+                None => format!("{entry} is not on the recipient list of {label}"),
+            }));
         }
         let removed: HashSet<&str> = remove.iter().map(String::as_str).collect();
         let kept = list.iter().filter(|entry| !removed.contains(entry));

@@ -11,7 +11,7 @@ use mxfleet_admin::queue::{
 };
 use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_delivery::kept::KeptSummary;
-use mxfleet_delivery::queue::{EntryView, RecipientStatus, TextPart};
+use mxfleet_delivery::queue::{DestinationView, EntryView, RecipientStatus, TextPart};
 use mxfleet_util::duration::abbreviate_seconds;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -209,7 +209,7 @@ fn confirm_many(
             if rows.clone().any(|row| !row.domain.contains(&name)) {
                 return without_count();
             }
-            (rows.map(|row| row.messages as u64).sum(), format!(" to {domain}"))
+            (rows.map(DestinationView::distinct_messages).sum(), format!(" to {domain}"))
         }
     };
     // A host that is missing from the summary may still get the command.

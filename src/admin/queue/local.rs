@@ -89,7 +89,11 @@ pub(super) async fn summary(
             to.with_owner(None) == name.with_owner(None)
                 || row().is_some_and(|row| Some(&row.name) == target.map(|target| &target.name))
         };
-        domain.as_ref().is_none_or(is_named)
+        // A bare name stands for both routes.
+        let has_route = |name: &Destination| {
+            name.is_second() == to.is_second() || (!name.is_second() && name.owner().is_none())
+        };
+        domain.as_ref().is_none_or(|name| is_named(name) && has_route(name))
             && scope.customer.as_ref().is_none_or(|id| row().is_some_and(|row| row.customer == *id))
             && scope
                 .customers

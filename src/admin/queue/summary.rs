@@ -70,9 +70,9 @@ impl QueuesSummary {
             if row.destination().row(state).is_none_or(|domain| domain.owner != owner) {
                 continue;
             }
-            own.messages += row.messages as u64;
+            own.messages += row.distinct_messages();
             own.recipients += row.recipients;
-            own.held += u64::from(row.held);
+            own.held += row.distinct_held();
             own.oldest_seconds = own.oldest_seconds.max(row.oldest_seconds);
             own.connections += row.connections as usize;
             // Other customers may share the server, and the message that the last reply is about.

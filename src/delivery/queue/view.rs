@@ -17,7 +17,7 @@ use strum::IntoStaticStr;
 use super::recipient::{RecipientView, recipient, until};
 use crate::matcher::Matcher;
 use crate::route::RouteFailure;
-use crate::schedule::{self, DestinationCounts, DestinationSummary, ServerSummary};
+use crate::schedule::{self, DestinationCounts, DestinationSummary, Repeats, ServerSummary};
 use crate::worker::{OperateError, QueueManager};
 
 /// The most messages that are listed while the schedule is locked once.
@@ -98,6 +98,13 @@ pub struct DestinationView {
     pub error: Option<String>,
     /// The last reply about the oldest message, if the destination itself works.
     pub last_reply: Option<String>,
+    /// How many of `messages` the total of the domain must leave out, because they also wait for
+    /// another of its routes or subdomains in this summary.
+    #[serde(default)]
+    pub repeated: usize,
+    /// How many of `held` are repeated.
+    #[serde(default)]
+    pub repeated_held: u32,
 }
 
 /// Whether mail to a destination is being delivered, or why not.
@@ -251,8 +258,12 @@ impl QueueManager {
         let (now, timeline) = (clock::now(), self.timeline());
         let after = self.limits().stalled_after;
         let mut found: Vec<DestinationView> = self.with_schedule(|schedule| {
-            let wanted = schedule::summary_where(schedule, is_wanted);
-            wanted.map(|summary| view(summary, now, &timeline, after)).collect()
+            let repeats = schedule.jobs.count_repeats(&is_wanted);
+            let wanted = schedule::summary_where(schedule, is_wanted).map(|summary| {
+                let repeats = repeats.get(&summary.destination).copied().unwrap_or_default();
+                view(summary, repeats, now, &timeline, after)
+            });
+            wanted.collect()
         });
         let state = self.state();
         for view in &mut found {
@@ -376,6 +387,16 @@ impl DestinationView {
     pub fn destination(&self) -> Destination {
         Destination::from(self.domain.as_str()).with_owner(self.owner)
     }
+
+    /// Returns what this destination adds to the number of its domain's messages.
+    pub fn distinct_messages(&self) -> u64 {
+        self.messages.saturating_sub(self.repeated) as u64
+    }
+
+    /// Returns what this destination adds to the number of its domain's messages on hold.
+    pub fn distinct_held(&self) -> u64 {
+        self.held.saturating_sub(self.repeated_held).into()
+    }
 }
 
 fn entry(queue: &QueueManager, message: &Message) -> EntryView {
@@ -396,6 +417,7 @@ fn entry(queue: &QueueManager, message: &Message) -> EntryView {
 
 fn view(
     summary: DestinationSummary<EntryId>,
+    repeats: Repeats,
     now: Instant,
     timeline: &Timeline,
     stalled_after: Duration,
@@ -416,6 +438,8 @@ fn view(
         due: summary.due,
         running: summary.running,
         held: summary.held,
+        repeated: repeats.messages,
+        repeated_held: repeats.held,
         oldest_seconds: summary.oldest.map(|id| timeline.age(id.time()).as_secs()),
         next_due_seconds: summary.next_due.map(|due| until(due, now)),
         connections: summary.connections,

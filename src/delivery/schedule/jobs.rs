@@ -9,7 +9,7 @@ use mxfleet_state::HostId;
 use super::destination::DestinationQueue;
 use super::index::Index;
 use super::job::{Lane, LanePosition, Recipients, Slab};
-use super::summary::{JobState, JobSummary};
+use super::summary::{JobState, JobSummary, Repeats};
 use super::table::Table;
 use super::time::ScheduleTime;
 use super::{Epoch, Id, NewJob, Ticket};
@@ -246,6 +246,34 @@ impl<I: Id> Jobs<I> {
             HashSet::<I>::from_iter(jobs.map(|(_, job)| job.id)).len()
         };
         (count(&[Lane::Fresh, Lane::Backlog, Lane::Waiting]), count(&[Lane::Held]))
+    }
+
+    /// Counts the jobs that repeat a message within one domain, among the destinations that
+    /// `is_wanted` accepts. Second routes and wildcards give a domain several destinations.
+    pub(crate) fn count_repeats(
+        &self,
+        is_wanted: impl Fn(&Destination) -> bool,
+    ) -> HashMap<Destination, Repeats> {
+        let mut domains = HashMap::<&str, Vec<(u32, &Destination)>>::new();
+        for (to, number) in self.numbers.iter().filter(|(to, _)| is_wanted(to)) {
+            let Some(domain) = to.relayed_domain() else { continue };
+            domains.entry(domain).or_default().push((*number, to));
+        }
+        let split = domains.into_values().filter(|all| all.len() > 1).flatten();
+        let split = HashMap::<u32, &Destination>::from_iter(split);
+        let (mut seen, mut counts) = (HashSet::new(), HashMap::<_, Repeats>::new());
+        if split.is_empty() {
+            return counts;
+        }
+        for (_, job) in self.slab.iter() {
+            let Some(to) = split.get(&job.destination) else { continue };
+            if !seen.insert((job.id, to.domain())) {
+                let repeats = counts.entry((*to).clone()).or_default();
+                repeats.messages += 1;
+                repeats.held += u32::from(job.place.lane() == Lane::Held);
+            }
+        }
+        counts
     }
 
     /// Returns the row numbers of the destinations that match `wanted`. A wildcard matches all of

@@ -66,7 +66,8 @@ pub use summary::{
     ServerSummary, recipients, summary,
 };
 pub(crate) use summary::{
-    count_destinations, largest_destinations, running_destinations, summary_of, summary_where,
+    Repeats, count_destinations, largest_destinations, running_destinations, summary_of,
+    summary_where,
 };
 pub(crate) use suspension::set_addressing;
 pub use suspension::suspend;

@@ -56,6 +56,14 @@ pub struct ServerSummary {
     pub limit: u32,
 }
 
+/// The messages of a destination that another destination of the same domain counts, too.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Repeats {
+    pub(crate) messages: usize,
+    /// The number of those that are on hold.
+    pub(crate) held: u32,
+}
+
 /// The number of destinations in each state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DestinationCounts {

@@ -38,13 +38,16 @@ impl Queues {
                 .unwrap_or(&row.domain);
             let sum = domains.entry(name.to_owned()).or_default();
             name.clone_into(&mut sum.name);
-            sum.messages += row.messages as u64;
-            sum.on_second_route += if destination.is_second() { row.messages as u64 } else { 0 };
+            sum.messages += row.distinct_messages();
+            sum.held += row.distinct_held();
+            match destination.is_second() {
+                true => sum.on_second_route += row.messages as u64,
+                false => sum.on_first_route += row.messages as u64,
+            }
             sum.oldest_seconds = sum.oldest_seconds.max(row.oldest_seconds);
             sum.is_deferred |= row.state != DestinationState::Ok;
             sum.error = sum.error.take().or(row.error);
             sum.is_generated = destination.relayed_domain().is_none();
-            sum.held += u64::from(row.held);
             if let Err(at) = sum.hosts.binary_search(&host) {
                 sum.hosts.insert(at, host);
             }
@@ -60,8 +63,8 @@ pub(crate) struct DomainQueue {
     /// The destination's name in the admin API. For customers' mail, this is the name in the domain
     /// table.
     pub(crate) name: String,
-    /// The sum of its queues. A message counts once for each route that it waits for.
     pub(crate) messages: u64,
+    on_first_route: u64,
     on_second_route: u64,
     pub(crate) oldest_seconds: Option<u64>,
     /// Whether some host can deliver no mail at all to this destination. A single full mailbox does
@@ -108,7 +111,8 @@ impl DomainQueues {
     pub(crate) fn delayed_by(&self, incident: &Incident<'_>) -> u64 {
         self.get(incident.domain).map_or(0, |queue| match incident.route.is_second_route() {
             true => queue.on_second_route,
-            false => queue.messages - queue.on_second_route,
+            // The first route of a wildcard counts a message for each subdomain.
+            false => queue.on_first_route.min(queue.messages),
         })
     }
 

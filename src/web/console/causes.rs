@@ -74,7 +74,7 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<AttentionRow> {
         (
             matches!(shared, CommonCause::Server(..)),
             is_minor,
-            Reverse(queued_messages(signals, domains)),
+            Reverse(queued_messages(signals, &healths, domains)),
         )
     });
     let more = groups.split_off(groups.len().min(CAUSES_MAX));
@@ -94,8 +94,17 @@ pub(super) fn problems(signals: &FleetSignals<'_>) -> Vec<AttentionRow> {
     rows.chain(rest).collect()
 }
 
-fn queued_messages(signals: &FleetSignals<'_>, domains: &[&Domain]) -> u64 {
-    domains.iter().map(|domain| signals.queues.domains.messages(&domain.name)).sum()
+fn queued_messages(
+    signals: &FleetSignals<'_>,
+    healths: &DomainHealthIndex<'_>,
+    domains: &[&Domain],
+) -> u64 {
+    let queues = &signals.queues.domains;
+    let delayed = |domain: &&Domain| match healths.incident(domain) {
+        Some(incident) => queues.delayed_by(&incident),
+        None => queues.messages(&domain.name),
+    };
+    domains.iter().map(delayed).sum()
 }
 
 fn row(
@@ -134,7 +143,7 @@ fn row(
     let last_reply = signals.queues.domains.get(&worst.name).and_then(|row| row.reply());
     let since = domains.iter().filter_map(|one| Some(healths.incident(one)?.since)).min();
     let detail = html! {
-        (pluralize(queued_messages(signals, domains), "message")) " queued for " (render_affected(domains))
+        (pluralize(queued_messages(signals, healths, domains), "message")) " queued for " (render_affected(domains))
         @if let Some(since) = since { " since " (time(since)) }
         @if let Some(one) = incident.filter(|one| one.cause == Cause::Path) {
             ", only on " (one.failing.join(", "))

@@ -116,11 +116,10 @@ fn a_move_ends_the_blacklist_entry_and_kept_mail_follows() {
     assert_eq!(recipients(&new, 1), [JANE]);
 }
 
-#[test]
-fn a_late_rejection_by_the_old_server_counts_for_nothing() {
-    let meeting = Arc::new(Barrier::new(2));
-    let server_side = Arc::clone(&meeting);
-    let old = Sink::scripted(move |step| match step {
+/// Starts a server that meets the test twice before it rejects a recipient.
+fn late_server(meeting: &Arc<Barrier>) -> Sink {
+    let server_side = Arc::clone(meeting);
+    Sink::scripted(move |step| match step {
         Step::Rcpt(_) => {
             // The mailbox moves between the question and the answer.
             server_side.wait();
@@ -128,7 +127,13 @@ fn a_late_rejection_by_the_old_server_counts_for_nothing() {
             Action::Reply("550 5.1.1 User unknown".into())
         }
         _ => Action::Default,
-    });
+    })
+}
+
+#[test]
+fn a_late_rejection_by_the_old_server_counts_for_nothing() {
+    let meeting = Arc::new(Barrier::new(2));
+    let old = late_server(&meeting);
     let (node, new) = (Node::start(), Sink::start());
     serve(&node, &old.route(), &new.route());
     run(&node, "settings set blacklist.threshold 1");
@@ -139,6 +144,40 @@ fn a_late_rejection_by_the_old_server_counts_for_nothing() {
     assert_eq!(recipients(&new, 1), [JANE]);
     assert!(node.await_log("User unknown").contains("status=deferred"));
     assert_eq!(node.json(&["blacklist", "show", JANE])["rejections"], json!([]));
+}
+
+#[test]
+fn a_rejection_counts_for_nothing_on_a_host_that_has_not_heard_of_the_move() {
+    let meeting = Arc::new(Barrier::new(2));
+    let (old, new) = (late_server(&meeting), Sink::start());
+    let mut fleet = Fleet::start(3);
+    let leader = fleet.await_leader();
+    serve(&fleet.nodes[leader], &old.route(), &new.route());
+    fleet.await_same_state();
+    let mut behind = fleet.nodes.remove((leader + 1) % 3);
+    send(&behind, JANE);
+    meeting.wait();
+    // The host sleeps through the move, and the others are silent until it has the rejection.
+    behind.process().signal("STOP");
+    change(&fleet.nodes[0], "--add jane");
+    fleet.nodes.iter_mut().for_each(|node| node.process().signal("STOP"));
+    behind.process().signal("CONT");
+    meeting.wait();
+    assert!(behind.await_log("User unknown").contains("status=deferred"));
+    fleet.nodes.iter_mut().for_each(|node| node.process().signal("CONT"));
+    assert_eq!(recipients(&new, 1), [JANE]);
+}
+
+#[test]
+fn an_unknown_user_beside_a_delivery_fails_once_and_without_delay() {
+    let (node, (old, _)) = (Node::start(), callout::server(|local| local == "bob"));
+    serve(&node, &old.route(), "198.51.100.2:25");
+    assert_eq!(node.client().deliver("a@sender.test", &[JANE, "bob@acme.test"], TEXT).code, 250);
+    node.await_log(": removed");
+    let log = std::fs::read_to_string(node.delivery_log()).unwrap();
+    let count = |status| log.matches(&format!("status={status}")).count();
+    assert_eq!(["sent", "bounced", "deferred"].map(count), [1, 1, 0], "{log}");
+    assert_eq!(recipients(&old, 1), ["bob@acme.test"]);
 }
 
 #[test]
@@ -174,7 +213,11 @@ fn an_outage_of_one_route_delays_nothing_on_the_other_and_names_its_server() {
     page.says("second route").says(&down.to_string());
     assert_eq!(node.client().deliver("a@sender.test", &[JANE, "bob@acme.test"], TEXT).code, 250);
     assert!(node.await_log("to=<bob@acme.test>").contains("status=sent"));
-    assert_eq!((old.count(), node.queued()), (1, 2));
+    // The notification about the incident takes the first route, too.
+    let mut arrived = recipients(&old, 1);
+    arrived.retain(|to| to != "ops@acme.test");
+    assert_eq!(arrived, ["bob@acme.test"]);
+    eventually("only jane's mail waits", SOON, || node.queued() == 2);
 }
 
 #[test]
@@ -246,6 +289,10 @@ fn each_route_has_its_own_replies_and_can_be_selected() {
         run(&node, "queue summary").lines().any(|row| row.starts_with(queue) && row.contains(reply))
     };
     eventually("both replies", SOON, || has("acme.test", "old is") && has("second:", "new is"));
+    assert_fails(&node.try_admin(&["queue", "delete", "--domain", "acme.test"]), " 1 message to");
+    Visitor::operator(&node, "admin").get("/domains/acme.test").says("Queued 1 message");
+    assert!(!run(&node, "queue summary --domain second:acme.test").contains("old is"));
+    assert!(!run(&node, "queue summary --domain first:acme.test").contains("new is"));
     run(&node, "queue delete --domain first:acme.test --yes");
     assert!(!has("acme.test", "old is") && has("second:", "new is"));
 }
@@ -306,6 +353,8 @@ fn export_and_apply_carry_the_list_and_a_panel_cannot_change_it() {
     );
     run(&node, "domain recipients b.test --second --add *");
     assert_eq!(panel("").0, 0);
+    let back = ["domain", "recipients", "b.test", "--second", "--remove", "joe"];
+    assert_fails(&node.try_admin(&back), "only by the pattern *");
     assert_eq!(node.json(&["explain", "rcpt", "joe@b.test"])["is_second_route"], true);
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::Topic;
 use mxfleet_delivery::queue::{DestinationState, DestinationView};
 use mxfleet_delivery::worker::QueueManager;
@@ -137,17 +136,9 @@ impl CustomerMailHandler {
             return Ok(MailSummary { suppressed, ..MailSummary::default() });
         }
         if query.deliver {
-            let actor = format!("customer {customer}");
-            let mut summary = MailSummary::default();
-            let rows = domains.iter().filter_map(|(name, _)| state.domains().get(name));
-            for route in rows.flat_map(|row| state.domains().own_routes(row)) {
-                let to = Destination::for_domain(&state, &route.name);
-                let one = self.queue.retry_destination(&to, &actor);
-                summary.messages += one.due;
-                summary.held += one.held;
-                summary.in_maintenance += one.in_maintenance;
-            }
-            return Ok(summary);
+            let Retried { due: messages, held, in_maintenance } =
+                self.queue.retry_owner(*owner, &format!("customer {customer}"));
+            return Ok(MailSummary { messages, held, in_maintenance, ..MailSummary::default() });
         }
         let own = self.queue.destinations(|to| to.row(&state).is_some_and(|it| it.owner == *owner));
         let messages = own.iter().map(|view| view.messages).sum();

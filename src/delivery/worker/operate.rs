@@ -10,6 +10,7 @@ use mxfleet_base::telemetry::delivery_log::Status;
 use mxfleet_spool::{
     EntryId, Message, ReadError, RecipientOutcome, RecoveredEntry, SpoolError, StatusUpdate,
 };
+use mxfleet_state::OwnerId;
 
 use super::maintenance::current_maintenance;
 use super::state::QueueState;
@@ -91,6 +92,13 @@ impl QueueManager {
     pub fn retry_all(&self, by: &str) -> Retried {
         self.engine.host.log.operator_action(None, "retry of everything", by);
         self.retry_where(|_| true)
+    }
+
+    /// Makes the waiting messages of one customer due.
+    pub fn retry_owner(&self, owner: OwnerId, by: &str) -> Retried {
+        self.engine.host.log.operator_action(None, "retry of a customer's mail", by);
+        let view = self.state();
+        self.retry_where(|to| to.row(&view).is_some_and(|row| row.owner == owner))
     }
 
     /// Makes the waiting messages of one destination due.

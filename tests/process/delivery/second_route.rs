@@ -291,6 +291,10 @@ fn each_route_has_its_own_replies_and_can_be_selected() {
     eventually("both replies", SOON, || has("acme.test", "old is") && has("second:", "new is"));
     assert_fails(&node.try_admin(&["queue", "delete", "--domain", "acme.test"]), " 1 message to");
     Visitor::operator(&node, "admin").get("/domains/acme.test").says("Queued 1 message");
+    let mut customer = Visitor::customer(&node, "acme");
+    customer
+        .press("/domains/acme.test", "Deliver queued mail now", &[])
+        .says("deliver 1 message now");
     assert!(!run(&node, "queue summary --domain second:acme.test").contains("old is"));
     assert!(!run(&node, "queue summary --domain first:acme.test").contains("new is"));
     run(&node, "queue delete --domain first:acme.test --yes");

@@ -130,7 +130,7 @@ fn details(standing: &FleetSnapshot, domain: &Domain) -> Markup {
         }
     };
     let second = state.domains().second_route(domain).map(|second| html! {
-        (second.route)
+        div { (second.route) }
         small { "TLS: " (second.options.tls) "; moved: " (size(state.recipients().list(&second.name))) }
     });
     let aliases = state.domains().aliases_of(name);

@@ -19,7 +19,7 @@ use super::incidents::deliver_now_button;
 use super::visit::CustomerRequest;
 use crate::components::{
     Field, Level, Table, TableQuery, alert, card, heading, hidden_fields, name_list, number,
-    pluralize, post_button, post_form, readable, status, time,
+    post_button, post_form, readable, status, time,
 };
 use crate::shared::{PageResult, Visit as _};
 
@@ -305,8 +305,11 @@ impl Forms<'_> {
                 "Move a mailbox here as soon as it exists on its new server. Its queued mail follows it."
             }
             p {
-                "We deliver mail for " (pluralize(moved.len() as u64, "recipient")) " to " (second)
-                @if !shown.is_empty() { ": " (shown.join(", ")) }
+                @if shown.is_empty() {
+                    "No mailbox has moved to " (second) " yet"
+                } @else {
+                    "We deliver the mail of these mailboxes to " (second) ": " (shown.join(", "))
+                }
                 @if !more.is_empty() { " and " (number(more.len() as u64)) " more" }
                 "."
             }

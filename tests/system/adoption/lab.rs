@@ -116,7 +116,9 @@ impl Lab {
 
     /// A node that has the same DNS as Postfix, and this desired state.
     pub fn node(&self, file: &[u8]) -> Node {
-        let node = Node::with(&Setup { dns: Some(self.dns.address()), ..Setup::default() });
+        // Hundreds of handshakes at once make the servers greet so late that mail takes the next one.
+        let limits = vec![("outbound_connections_max", "32".to_owned())];
+        let node = Node::with(&Setup { dns: Some(self.dns.address()), limits, ..Setup::default() });
         std::fs::write(self.path("fleet.toml"), file).unwrap();
         node.admin(&["apply", &self.path("fleet.toml")]);
         node

@@ -91,15 +91,15 @@ fn a_message_that_a_lost_host_may_have_delivered_is_named() {
     eventually("a leader", SOON, || two.try_admin(&retire).status.success());
     let others = [two, three];
     eventually("the takeover", SOON, || sum(&others, |node| count(node, "taken_over")) == 2.0);
-    let holder = others.into_iter().find(|node| count(node, "taken_over") == 2.0).unwrap();
-    assert_eq!(count(holder, "possible_duplicate"), 1.0);
-    holder.deliver_all(SOON);
+    // The two messages may have different holders.
+    assert_eq!(sum(&others, |node| count(node, "possible_duplicate")), 1.0);
+    others.iter().for_each(|node| node.deliver_all(SOON));
     let expected = [(1, "late@acme.test", 1), (2, "early@acme.test", 2)];
     let expected = expected.map(|(number, to, times)| ((Some(number), to.to_owned()), times));
     assert_eq!(deliveries(&server), expected.into_iter().collect());
     for (to, is_possible) in [("late@acme.test", false), ("early@acme.test", true)] {
-        let found = holder.admin(&["trace", "--to", to]);
-        let history = holder.admin(&["trace", queue_id(&found).unwrap()]);
+        let found = two.admin(&["trace", "--to", to]);
+        let history = two.admin(&["trace", queue_id(&found).unwrap()]);
         assert!(history.contains("taken over from mx1"), "{history}");
         assert_eq!(history.contains("may have delivered it already"), is_possible, "{history}");
     }

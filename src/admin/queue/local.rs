@@ -100,7 +100,12 @@ pub(super) async fn summary(
                 .as_ref()
                 .is_none_or(|ids| row().is_some_and(|row| ids.contains(&row.customer)))
     };
-    Ok(queue.summary_with_replies(is_wanted, destinations_max, REPLIES_MAX).await?)
+    let (mut summary, omitted) =
+        queue.summary_with_replies(is_wanted, destinations_max, REPLIES_MAX).await?;
+    if let Some(customer) = &scope.customer {
+        queue.count_repeats_for(customer, &mut summary.destinations);
+    }
+    Ok((summary, omitted))
 }
 
 /// Applies `operation` to the selected messages, and waits until their copies on other hosts have

@@ -70,9 +70,9 @@ impl QueuesSummary {
             if row.destination().row(state).is_none_or(|domain| domain.owner != owner) {
                 continue;
             }
-            own.messages += row.distinct_messages();
+            own.messages += row.messages.saturating_sub(row.repeated_for_customer) as u64;
             own.recipients += row.recipients;
-            own.held += row.distinct_held();
+            own.held += u64::from(row.held.saturating_sub(row.repeated_held_for_customer));
             own.oldest_seconds = own.oldest_seconds.max(row.oldest_seconds);
             own.connections += row.connections as usize;
             // Other customers may share the server, and the message that the last reply is about.

@@ -1,5 +1,6 @@
 //! The queue as operators see it.
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use mxfleet_base::smtp::{Destination, Quarantined};
@@ -105,6 +106,13 @@ pub struct DestinationView {
     /// How many of `held` are repeated.
     #[serde(default)]
     pub repeated_held: u32,
+    /// Like `repeated`, but among all domains of the customer. It is 0 unless the summary is of one
+    /// customer.
+    #[serde(default)]
+    pub repeated_for_customer: usize,
+    /// How many of `held` are repeated for the customer.
+    #[serde(default)]
+    pub repeated_held_for_customer: u32,
 }
 
 /// Whether mail to a destination is being delivered, or why not.
@@ -258,7 +266,8 @@ impl QueueManager {
         let (now, timeline) = (clock::now(), self.timeline());
         let after = self.limits().stalled_after;
         let mut found: Vec<DestinationView> = self.with_schedule(|schedule| {
-            let repeats = schedule.jobs.count_repeats(&is_wanted);
+            let repeats =
+                schedule.jobs.count_repeats(|to| to.relayed_domain().filter(|_| is_wanted(to)));
             let wanted = schedule::summary_where(schedule, is_wanted).map(|summary| {
                 let repeats = repeats.get(&summary.destination).copied().unwrap_or_default();
                 view(summary, repeats, now, &timeline, after)
@@ -290,6 +299,19 @@ impl QueueManager {
         }
         found.sort_by(|a, b| b.messages.cmp(&a.messages).then_with(|| a.domain.cmp(&b.domain)));
         found
+    }
+
+    /// Notes which messages repeat among `views`, which are the destinations of `customer`.
+    pub fn count_repeats_for(&self, customer: &str, views: &mut [DestinationView]) {
+        let own = HashSet::<_>::from_iter(views.iter().map(DestinationView::destination));
+        let repeats = self.with_schedule(|schedule| {
+            schedule.jobs.count_repeats(|to| own.contains(to).then_some(customer))
+        });
+        for view in views {
+            let Repeats { messages, held } =
+                repeats.get(&view.destination()).copied().unwrap_or_default();
+            (view.repeated_for_customer, view.repeated_held_for_customer) = (messages, held);
+        }
     }
 
     /// Returns the figures of the queue that are exported as metrics.
@@ -440,6 +462,8 @@ fn view(
         held: summary.held,
         repeated: repeats.messages,
         repeated_held: repeats.held,
+        repeated_for_customer: 0,
+        repeated_held_for_customer: 0,
         oldest_seconds: summary.oldest.map(|id| timeline.age(id.time()).as_secs()),
         next_due_seconds: summary.next_due.map(|due| until(due, now)),
         connections: summary.connections,

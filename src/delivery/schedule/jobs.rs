@@ -248,26 +248,29 @@ impl<I: Id> Jobs<I> {
         (count(&[Lane::Fresh, Lane::Backlog, Lane::Waiting]), count(&[Lane::Held]))
     }
 
-    /// Counts the jobs that repeat a message within one domain, among the destinations that
-    /// `is_wanted` accepts. Second routes and wildcards give a domain several destinations.
-    pub(crate) fn count_repeats(
-        &self,
-        is_wanted: impl Fn(&Destination) -> bool,
+    /// Counts the jobs that repeat a message within a group of destinations, such as the routes of
+    /// a domain. `group_of` names the group of each destination that has one.
+    pub(crate) fn count_repeats<'a>(
+        &'a self,
+        group_of: impl Fn(&'a Destination) -> Option<&'a str>,
     ) -> HashMap<Destination, Repeats> {
-        let mut domains = HashMap::<&str, Vec<(u32, &Destination)>>::new();
-        for (to, number) in self.numbers.iter().filter(|(to, _)| is_wanted(to)) {
-            let Some(domain) = to.relayed_domain() else { continue };
-            domains.entry(domain).or_default().push((*number, to));
+        let mut groups = HashMap::<&str, Vec<(u32, &Destination)>>::new();
+        for (to, number) in &self.numbers {
+            let Some(group) = group_of(to) else { continue };
+            groups.entry(group).or_default().push((*number, to));
         }
-        let split = domains.into_values().filter(|all| all.len() > 1).flatten();
-        let split = HashMap::<u32, &Destination>::from_iter(split);
+        // Most groups have one destination, and their jobs need not be read.
+        let mut split = HashMap::new();
+        for (group, members) in groups.into_iter().filter(|(_, members)| members.len() > 1) {
+            split.extend(members.into_iter().map(|(number, to)| (number, (group, to))));
+        }
         let (mut seen, mut counts) = (HashSet::new(), HashMap::<_, Repeats>::new());
         if split.is_empty() {
             return counts;
         }
         for (_, job) in self.slab.iter() {
-            let Some(to) = split.get(&job.destination) else { continue };
-            if !seen.insert((job.id, to.domain())) {
+            let Some((group, to)) = split.get(&job.destination) else { continue };
+            if !seen.insert((job.id, *group)) {
                 let repeats = counts.entry((*to).clone()).or_default();
                 repeats.messages += 1;
                 repeats.held += u32::from(job.place.lane() == Lane::Held);

@@ -56,7 +56,7 @@ pub struct ServerSummary {
     pub limit: u32,
 }
 
-/// The messages of a destination that another destination of the same domain counts, too.
+/// The messages of a destination that another destination of its group counts, too.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Repeats {
     pub(crate) messages: usize,

@@ -302,6 +302,18 @@ fn each_route_has_its_own_replies_and_can_be_selected() {
 }
 
 #[test]
+fn a_customers_total_counts_a_message_once_for_all_its_routes_and_domains() {
+    let (node, down) = (Node::start(), free_address());
+    serve(&node, &down.to_string(), &free_address().to_string());
+    run(&node, &format!("domain add shop.test --customer acme --route {down}"));
+    change(&node, "--add jane");
+    let to = [JANE, "bob@acme.test", "ann@shop.test"];
+    assert_eq!(node.client().deliver("a@sender.test", &to, TEXT).code, 250);
+    node.await_log("status=deferred");
+    Visitor::customer(&node, "acme").get("").says("Queued now 1 ");
+}
+
+#[test]
 fn an_invalid_route_or_list_changes_nothing() {
     let node = Node::start();
     node.serve("acme.test", "198.51.100.1:25");

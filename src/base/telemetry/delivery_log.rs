@@ -14,6 +14,7 @@
 
 mod budget;
 mod json;
+mod observer;
 mod postfix;
 
 use std::fmt::{self, Write as _};
@@ -30,6 +31,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::budget::{Budget, LogDecision, OmittedRejections};
+pub use self::observer::Observer;
 use self::postfix::PostfixFormat;
 use super::line_writer::LineWriter;
 pub use super::line_writer::Target;
@@ -219,24 +221,6 @@ pub struct Rejection<'a> {
     pub domain: Option<(&'a str, OwnerId)>,
     /// The SMTP reply that was sent to the client.
     pub reply: &'a str,
-}
-
-/// A subscriber to the events of the delivery log. Its methods must return quickly, because mail
-/// waits for them.
-pub trait Observer: Send + Sync {
-    /// Handles the acceptance of a message into the queue.
-    fn accepted(&self, acceptance: &Acceptance<'_>);
-    /// Handles a message transferred from another host, which may have finished some recipients.
-    fn transferred(&self, acceptance: &Acceptance<'_>, results: &[EarlierResult<'_>]);
-    /// Handles the result of a delivery attempt for one recipient.
-    fn attempted(&self, attempt: &Attempt<'_>);
-    /// Handles the rejection of a recipient, message or connection.
-    fn rejected(&self, rejection: &Rejection<'_>);
-    /// Handles a message that was rejected with `reply` after its text, once for all recipients.
-    fn rejected_message(&self, _message: &Acceptance<'_>, _kind: RejectionKind, _reply: &Reply) {}
-    /// Counts a rejection without keeping its details, because its domain has exceeded the budget
-    /// of logged rejections.
-    fn counted(&self, rejection: &Rejection<'_>);
 }
 
 /// A handle for writing to the delivery log. All clones write to the same target.

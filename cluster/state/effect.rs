@@ -79,6 +79,9 @@ fn is_customer_command_in_effect(state: &State, command: &CustomerCommand) -> bo
         CustomerCommand::AssignNames { id, names } => {
             state.customers.get(id).is_some() && state.assignments.of(id) == names.as_slice()
         }
+        CustomerCommand::SetReport { id, frequency } => {
+            state.customers.get(id).is_some() && state.reports(id).choice() == **frequency
+        }
         CustomerCommand::Add(_) | CustomerCommand::Remove { .. } => false,
     }
 }

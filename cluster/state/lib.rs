@@ -37,6 +37,7 @@ mod person;
 pub mod plan;
 pub mod rc2;
 pub mod recipients;
+pub mod reports;
 mod requests;
 pub mod return_paths;
 mod route;
@@ -140,6 +141,7 @@ table::tables! {
     33 incidents: incidents::Incidents, Incident(incidents::IncidentCommand);
     34 outages: incidents::outages::Outages;
     35 schedule since 19: schedule::Schedule, Schedule(schedule::ScheduleCommand);
+    36 reports since 19: reports::Reports, Report(reports::ReportCommand);
 }
 
 /// Identifies a row that has a version.
@@ -237,8 +239,10 @@ impl State {
             }
             Command::Setting(_) => {
                 let published_tlsa = self.certificates().publishes_tlsa();
+                let reported = self.settings.get(settings::customer::REPORT);
                 let changed = apply(self)?;
                 self.derive_from_settings();
+                reports::default_changed(self, reported);
                 self.remember_authserv_ids();
                 certificates::tlsa_setting_changed(self, published_tlsa);
                 Ok(changed)

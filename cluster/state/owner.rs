@@ -31,6 +31,11 @@ impl OwnerId {
         self.0.get()
     }
 
+    /// Returns about when the customer was added.
+    pub fn created_at(self) -> UnixTime {
+        UnixTime::from_ms(self.number())
+    }
+
     /// Returns the next owner ID. IDs follow the clock, so that a fleet restored from a backup does
     /// not reuse an ID.
     pub(super) fn next(self, now: UnixTime) -> Self {

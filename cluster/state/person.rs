@@ -95,6 +95,11 @@ impl Person {
             .map(|word| word.trim_end_matches(|c: char| !c.is_alphanumeric()))
     }
 
+    /// Returns the canonical forms that the address can have had, since a domain can become an alias.
+    pub fn mailboxes(&self) -> impl Iterator<Item = String> {
+        self.domains().flat_map(|domain| self.locals.iter().map(move |it| format!("{it}@{domain}")))
+    }
+
     pub(super) fn domains(&self) -> impl Iterator<Item = &str> {
         self.domains.iter().map(String::as_str)
     }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use mxfleet_util::UnixTime;
 
 use crate::settings::callout;
-use crate::{Command, State, TABLES, certificates, hosts, migrations, names, recipients, schedule};
+use crate::{
+    Command, State, TABLES, certificates, hosts, migrations, names, recipients, reports, schedule,
+};
 
 /// How much older than an earlier request a request must be to show that the fleet's time was set
 /// back. The leader lets the time of a request differ from its own by five minutes at most.
@@ -29,6 +31,7 @@ impl State {
         self.incidents.set_back(now);
         self.names.iter_mut().for_each(|name| name.set_back(before, now));
         self.mta_sts.set_back(now);
+        self.reports.set_back(now);
         self.return_paths.keys_mut().iter_mut().for_each(|key| key.since = key.since.min(now));
     }
 
@@ -44,6 +47,7 @@ impl State {
             recipients::sweep_known(self);
             self.domains.former.sweep(request_time);
             self.sources.sweep(&self.domains, request_time);
+            reports::sweep(self);
             self.audit.sweep(now);
         }
         for table in TABLES {

@@ -18,6 +18,7 @@ use super::credential::Credential;
 use super::pages::PublicView;
 use super::probe::{self, RunningProbe};
 use super::protocol::ApiError;
+use super::reports::{self, Subscriber};
 use super::{Admin, Answer};
 
 /// The back end of the console, the HTTP API and the public site.
@@ -144,6 +145,20 @@ impl Backend {
 
     pub async fn hosts_mta_sts_policy(&self, domain: &str) -> bool {
         self.0.mta_sts.is_hosted(domain).await
+    }
+
+    /// Returns the contact whose link to unsubscribe has this customer ID and token. With
+    /// `is_subscribed`, first sets whether it gets reports.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no contact has the token, or if the change cannot be made now.
+    pub async fn subscribe(
+        &self,
+        link: (&str, &str),
+        is_subscribed: Option<bool>,
+    ) -> Answer<Subscriber> {
+        reports::subscribe(&self.0, link, is_subscribed).await
     }
 
     /// Mails login links that lead to `path` below the customer's page. Do not let a visitor wait

@@ -59,7 +59,12 @@ impl Credential {
                 // rights by opening a customer's page.
                 let customer = state.links().customer(hash, now)?.0.clone();
                 let operator = state.links().operator(hash).cloned();
-                let own_role = || OperatorRole::Customer(customer.id.clone());
+                // The link in a report lies in mailboxes for days, so it can release mail like a
+                // support desk, but can neither stop nor redirect any.
+                let own_role = || match state.report_link(hash) {
+                    Some(_) => OperatorRole::Support,
+                    None => OperatorRole::Customer(customer.id.clone()),
+                };
                 let role = operator.as_ref().map_or_else(own_role, |maker| maker.role.clone());
                 return Some(Identity { operator, role, customer: Some(customer) });
             }

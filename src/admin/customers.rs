@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use mxfleet_base::smtp::pasted_address;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_service::customers::links::{LinkError, path, url};
@@ -10,6 +10,7 @@ use mxfleet_service::mx::mta_sts;
 use mxfleet_state::State;
 use mxfleet_state::customers::{Customer, CustomerCommand, CustomerStatus};
 use mxfleet_state::links::LinkRequest;
+use mxfleet_state::settings::{self, ReportFrequency};
 use mxfleet_util::random_id;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -37,7 +38,7 @@ pub enum CustomerCall {
         /// ID of the customer
         id: String,
     },
-    /// Change a customer's name, contacts or MX names
+    /// Change a customer's name, contacts, MX names or report
     Set(CustomerArgs),
     /// Reject new mail for the customer's domains temporarily (450). Queued mail is still delivered
     Suspend {
@@ -80,6 +81,9 @@ pub struct CustomerArgs {
     /// Ignored, so that the answer of `show` can be sent back
     #[arg(skip)]
     pub version: Option<u64>,
+    /// Ignored, for the same reason
+    #[arg(skip)]
+    pub unsubscribed: Option<Vec<String>>,
 }
 
 /// Values of a customer. One that is absent stays as it is.
@@ -97,6 +101,43 @@ pub struct CustomerValues {
     /// MX names for the customer's MX records, in order of preference; by default the fleet chooses
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub names: Option<Vec<String>>,
+    /// How often the contacts get a report of quarantined and failed mail
+    #[arg(long, value_enum)]
+    pub report: Option<ReportChoice>,
+}
+
+/// How often a customer gets a report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum ReportChoice {
+    /// As the setting customer.report says
+    Default,
+    /// Never
+    Off,
+    /// After each day in UTC with something to act on
+    Daily,
+    /// Each Monday
+    Weekly,
+}
+
+impl ReportChoice {
+    fn of(state: &State, id: &str) -> Self {
+        match state.reports(id).choice() {
+            None => Self::Default,
+            Some(ReportFrequency::Off) => Self::Off,
+            Some(ReportFrequency::Daily) => Self::Daily,
+            Some(ReportFrequency::Weekly) => Self::Weekly,
+        }
+    }
+
+    fn frequency(self) -> Option<ReportFrequency> {
+        match self {
+            Self::Default => None,
+            Self::Off => Some(ReportFrequency::Off),
+            Self::Daily => Some(ReportFrequency::Daily),
+            Self::Weekly => Some(ReportFrequency::Weekly),
+        }
+    }
 }
 
 impl CustomerValues {
@@ -106,16 +147,17 @@ impl CustomerValues {
     }
 
     /// The names of the fields, in display order.
-    pub const FIELDS: &[&str] = &["name", "contacts", "status", "names"];
+    pub const FIELDS: &[&str] = &["name", "contacts", "status", "names", "report"];
 
     /// Returns the values of a customer that differ from their defaults. MX names are left out,
     /// because the fleet changes them in migrations, which applying an older file must not undo.
-    pub(super) fn of(Customer { id, name, contacts, status }: &Customer) -> Self {
+    pub(super) fn of(state: &State, Customer { id, name, contacts, status }: &Customer) -> Self {
         Self {
             name: (name != id).then(|| name.clone()),
             contacts: (!contacts.is_empty()).then(|| contacts.clone()),
             status: Some(*status).filter(|status| *status != CustomerStatus::default()),
             names: None,
+            report: Some(ReportChoice::of(state, id)).filter(|it| *it != ReportChoice::Default),
         }
     }
 }
@@ -139,6 +181,10 @@ pub struct CustomerRow {
     pub customer: Customer,
     /// The MX names for the customer's MX records, in order of preference.
     pub names: Vec<String>,
+    /// How often the contacts get a report.
+    pub report: ReportChoice,
+    /// The contacts that have unsubscribed from the reports.
+    pub unsubscribed: Vec<String>,
     /// The Raft log index of the last change to the customer.
     pub version: u64,
 }
@@ -176,7 +222,7 @@ answers! {
     Link { id } => LinkRow = create_link(admin, id, LinkRequest::Operator, options).await?;
     Add(CustomerArgs { id, values, .. }) => Changed = {
         let state = admin.view();
-        let steps = plan_new(&id, &values).map_err(FieldError::joined)?;
+        let steps = plan_new(&state, &id, &values).map_err(FieldError::joined)?;
         let added = admin.take_steps(steps, state.customers().version(&id), options).await;
         let added = added.map_err(|error| error.with_invalid_fields(|_| field_errors(&state, Some(&id), &values)))?;
         with_contact_warning(admin, &id, added)
@@ -187,6 +233,7 @@ answers! {
         let changed = admin.take_steps(steps, state.customers().version(&id), options).await;
         let changed = changed.map_err(|error| error.with_invalid_fields(|_| field_errors(&state, None, &values)))?;
         let changed = changed.warn(values.names.as_ref().and_then(|_| unready_names_warning(admin, &id)));
+        let changed = changed.warn(values.report.and_then(|_| report_warning(&admin.view(), &id)));
         if values.contacts.is_some() { with_contact_warning(admin, &id, changed) } else { changed }
     };
     Suspend { id } => Changed = {
@@ -198,6 +245,13 @@ answers! {
         admin.change(CustomerCommand::SetStatus { id, status }, options).await?
     };
     Remove { id } => Changed = admin.change(CustomerCommand::Remove { id }, options).await?;
+}
+
+/// Returns a warning if the reports of the customer `id` would have no links.
+fn report_warning(state: &State, id: &str) -> Option<String> {
+    let is_on = state.reports(id).frequency() != ReportFrequency::Off;
+    let lacks_site = state.settings().get(settings::site::URL).is_none();
+    (is_on && lacks_site).then(|| "reports have no links until site.url is set".to_owned())
 }
 
 /// Returns a warning if the customer `id` must not put its MX names into its MX records yet.
@@ -237,7 +291,7 @@ pub fn field_errors(
 }
 
 /// Plans the steps that add the customer `id` with `values`.
-pub(super) fn plan_new(id: &str, values: &CustomerValues) -> Plan {
+pub(super) fn plan_new(state: &State, id: &str, values: &CustomerValues) -> Plan {
     let add = CustomerCommand::Add(Customer {
         id: id.to_owned(),
         name: values.name.clone().unwrap_or_else(|| id.to_owned()),
@@ -249,13 +303,14 @@ pub(super) fn plan_new(id: &str, values: &CustomerValues) -> Plan {
     Ok([Step::new(WHOLE_ROW, add)]
         .into_iter()
         .chain(names.map(|set| Step::new("names", set)))
+        .chain(set_report(state, id, values.report)?.map(|set| Step::new("report", set)))
         .collect())
 }
 
 /// Plans the steps that change the customer `id` to `values`.
 pub(super) fn plan_change(state: &State, id: &str, values: &CustomerValues) -> Plan {
     state.customers().require(id).map_err(|refusal| vec![FieldError::new(WHOLE_ROW, refusal)])?;
-    let CustomerValues { name, contacts: _, status, names } = values.clone();
+    let CustomerValues { name, contacts: _, status, names, report } = values.clone();
     let contacts = values.contact_addresses();
     // Unchanged contacts are left out, because setting contacts revokes the customer's login links.
     let set = |name, contacts| CustomerCommand::Set { id: id.to_owned(), name, contacts };
@@ -264,11 +319,26 @@ pub(super) fn plan_change(state: &State, id: &str, values: &CustomerValues) -> P
         (WHOLE_ROW, Some(set(name, contacts))),
         ("status", status.map(|status| CustomerCommand::SetStatus { id: id.to_owned(), status })),
         ("names", names.map(|names| assign_names(id, &names)).transpose()?),
+        ("report", set_report(state, id, report)?),
     ];
     Ok(commands
         .into_iter()
         .filter_map(|(field, set)| Step::if_needed(state, field, set?))
         .collect())
+}
+
+/// Returns the command for a `choice` that is new. Only such a choice needs cluster version 19.
+fn set_report(
+    state: &State,
+    id: &str,
+    choice: Option<ReportChoice>,
+) -> Result<Option<CustomerCommand>, Vec<FieldError>> {
+    let Some(choice) = choice.filter(|new| *new != ReportChoice::of(state, id)) else {
+        return Ok(None);
+    };
+    let frequency = state.hosts().since(choice.frequency());
+    let frequency = frequency.map_err(|refusal| vec![FieldError::new("report", refusal)])?;
+    Ok(Some(CustomerCommand::SetReport { id: id.to_owned(), frequency }))
 }
 
 fn assign_names(id: &str, names: &[String]) -> Result<CustomerCommand, Vec<FieldError>> {
@@ -290,6 +360,8 @@ pub(super) fn customer_row(state: &State, customer: &Customer) -> CustomerRow {
     CustomerRow {
         customer: customer.clone(),
         names: state.names().of_customer(&customer.id).to_vec(),
+        report: ReportChoice::of(state, &customer.id),
+        unsubscribed: state.reports(&customer.id).unsubscribed().to_vec(),
         version: state.customers().version(&customer.id),
     }
 }

@@ -10,7 +10,7 @@ use super::probe::ProbeRow;
 use super::protocol::CallOptions;
 use super::queue::QueuesCall;
 use super::queue::fleet::FleetQueues;
-use super::stats::{self, FleetStats, StatsCall};
+use super::stats::{self, Billing, FleetStats, StatsCall};
 use super::survey::SurveyReport;
 use super::trace::FleetTrace;
 use super::{
@@ -23,6 +23,7 @@ answers! {
     Doctor => Diagnosis = doctor::answer(admin).await;
     Forget(call) => ForgetRow = forget::forget(admin, &call, options).await?;
     Probe(call) => Vec<ProbeRow> = probe::probe(admin, &call, options).await?;
+    Stats(call) if call.by.is_some() => Billing = stats::billing::answer(admin, call, options).await?;
     Stats(call) => FleetStats =
         stats::answer(admin, StatsCall { customer: options.customer_or(call.customer), ..call }).await?;
     Survey(call) => SurveyReport = survey::answer(admin, &call).await?;

@@ -58,6 +58,7 @@ pub mod queue;
 pub mod quotas;
 mod redundancy;
 pub mod replay;
+pub mod reports;
 pub mod senders;
 pub mod server;
 pub mod settings;
@@ -147,6 +148,8 @@ pub struct Admin {
     pub queues: QueryAll<QueueHandler>,
     /// The query that retries all mail of a customer, or counts its failures, on every node.
     pub customer_mail: QueryAll<queue::CustomerMailHandler>,
+    /// The query for the kept mail that reports list, on every node.
+    pub digests: QueryAll<reports::DigestHandler>,
     /// The query that searches the trace of every node.
     pub trace: QueryAll<TraceHandler>,
     /// The query for the mail statistics of every node.

@@ -15,6 +15,7 @@ use mxfleet_service::mx::migration_notification;
 use mxfleet_state::customers::{Customer, CustomerStatus};
 use mxfleet_state::domains::Proof;
 use mxfleet_state::migrations::{MigrationCommand, MxChangeNeed};
+use mxfleet_state::settings::ReportFrequency;
 use mxfleet_state::{Command, State};
 use mxfleet_util::random_id;
 use schemars::JsonSchema;
@@ -23,8 +24,9 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::answer::{answers, to_json};
+use super::audit::Event;
 use super::protocol::{ApiError, CallOptions};
-use super::{Admin, Answer};
+use super::{Admin, Answer, reports};
 
 /// The time limit for looking up the DKIM record while an operator waits.
 const DNS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -96,6 +98,8 @@ pub struct PreviewRow {
     pub to: Vec<String>,
     pub subject: String,
     pub body: String,
+    /// The same content as HTML, if the notification has that too.
+    pub html: Option<String>,
     /// The variables that the template was rendered with.
     pub variables: Value,
     /// A note on how the preview differs from a real notification.
@@ -118,8 +122,9 @@ answers! {
     NotificationCall(admin: &Admin, options: &CallOptions);
     List => Vec<NotificationRow> = NotificationKind::all().map(|kind| row(admin, kind)).collect();
     Show { name } => NotificationRow = row(admin, name);
-    Preview(notification) => PreviewRow = preview(admin, &notification).await?;
-    Test { notification, to } => PreviewRow = send_test(admin, &notification, to.as_deref()).await?;
+    Preview(notification) => PreviewRow = preview(admin, &notification, &options.actor).await?;
+    Test { notification, to } => PreviewRow =
+        send_test(admin, &notification, to.as_deref(), &options.actor).await?;
     Dkim { replace } => Vec<DkimRecordRow> = dkim_records(admin, replace, &options.actor).await?;
 }
 
@@ -155,10 +160,14 @@ fn row(admin: &Admin, name: NotificationKind) -> NotificationRow {
     }
 }
 
-async fn preview(admin: &Admin, args: &PreviewArgs) -> Answer<PreviewRow> {
+async fn preview(admin: &Admin, args: &PreviewArgs, actor: &str) -> Answer<PreviewRow> {
     let (state, kind) = (admin.view(), args.name);
     let customer = customer_for(admin, &state, args)?;
     let (draft, note) = draft(admin, &state, kind, &customer).await?;
+    if kind == NotificationKind::Report {
+        let what = format!("notification preview report --customer {}", customer.id);
+        admin.record(actor, Event::Search { what });
+    }
     let notification = admin.mailer.templates.fill(&draft).map_err(|error| {
         ApiError::invalid(format!("{error}; customer {} would get the built-in text", customer.id))
     })?;
@@ -168,6 +177,7 @@ async fn preview(admin: &Admin, args: &PreviewArgs) -> Answer<PreviewRow> {
         customer: customer.id,
         subject: notification.subject,
         body: notification.body,
+        html: notification.html,
         variables: to_json(&draft.variables)?,
         note,
     })
@@ -178,7 +188,8 @@ fn is_about_migration(kind: NotificationKind) -> bool {
         NotificationKind::Addresses
         | NotificationKind::Incident
         | NotificationKind::IncidentEnded
-        | NotificationKind::LoginLink => false,
+        | NotificationKind::LoginLink
+        | NotificationKind::Report => false,
         NotificationKind::Migration
         | NotificationKind::MigrationCanceled
         | NotificationKind::MigrationEnded
@@ -196,6 +207,9 @@ fn customer_for(admin: &Admin, state: &State, args: &PreviewArgs) -> Answer<Cust
     let incidents = state.incidents().open(admin.now());
     let gets_it = |row: &&Customer| match is_about_migration(args.name) {
         true => state.migrations().mx_change_need(&row.id) == MxChangeNeed::Change,
+        false if args.name == NotificationKind::Report => {
+            state.reports(&row.id).frequency() != ReportFrequency::Off
+        }
         false => incidents.iter().any(|incident| incident.customer == row.id),
     };
     let found = state.customers().iter().find(gets_it).or(state.customers().iter().next());
@@ -216,6 +230,10 @@ async fn draft(
     customer: &Customer,
 ) -> Answer<(Draft, Option<String>)> {
     let id = &customer.id;
+    if kind == NotificationKind::Report {
+        let note = "it has the mail up to now, and its links are examples".to_owned();
+        return Ok((reports::preview(admin, state, customer).await?, Some(note)));
+    }
     let is_open = state.migrations().newest().is_some_and(|migration| migration.is_open());
     let mut then = state.clone();
     if is_open && kind == NotificationKind::MigrationCanceled {
@@ -249,7 +267,12 @@ async fn draft(
     Ok((Draft::new(kind, String::new(), state, customer, facts), Some(note.to_owned())))
 }
 
-async fn send_test(admin: &Admin, args: &PreviewArgs, to: Option<&str>) -> Answer<PreviewRow> {
+async fn send_test(
+    admin: &Admin,
+    args: &PreviewArgs,
+    to: Option<&str>,
+    actor: &str,
+) -> Answer<PreviewRow> {
     let state = admin.view();
     let to: Vec<&str> = to.map_or_else(|| state.settings().operators().collect(), |to| vec![to]);
     if to.is_empty() {
@@ -260,9 +283,10 @@ async fn send_test(admin: &Admin, args: &PreviewArgs, to: Option<&str>) -> Answe
         Address::parse(text, true).map_err(|_| invalid())
     };
     let to: Vec<Address> = to.into_iter().map(address).collect::<Result<_, _>>()?;
-    let row = preview(admin, args).await?;
+    let row = preview(admin, args, actor).await?;
     let (subject, id) = (format!("[Test] {}", row.subject), format!("test-{:032x}", random_id()));
-    let notification = Notification { subject: subject.clone(), id, body: row.body.clone() };
+    let (body, html) = (row.body.clone(), row.html.clone());
+    let notification = Notification { subject: subject.clone(), id, body, html, unsubscribe: None };
     admin.mailer.queue_rendered(&state, &to, None, notification).await?;
     Ok(PreviewRow { to: to.iter().map(Address::to_string).collect(), subject, ..row })
 }

@@ -1,6 +1,10 @@
 //! The statistics of all hosts, for graphs and for `mxfleet stats`.
 
+pub(crate) mod billing;
+pub(crate) mod days;
+
 use std::collections::{BTreeMap, HashMap};
+use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use clap::Args;
@@ -15,8 +19,10 @@ use mxfleet_util::UnixTime;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::billing::{Billing, BillingRow, Grouping};
+use self::days::{Coverage, unreadable};
 use super::protocol::ApiError;
-use super::{Admin, Answer, domain_name};
+use super::{Admin, Answer, domain_name, run_blocking};
 
 /// How long to wait for a host's statistics. The timeout is short because a web page waits, and
 /// other hosts have all but the latest counts of a late host.
@@ -24,10 +30,13 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request for mail statistics: the period, and optionally a customer, domain or host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[command(
+    after_help = "Example: mxfleet stats --since 2010-05-01 --until 2010-06-01 --by customer"
+)]
 #[serde(default)]
 pub struct StatsCall {
     /// The time to show
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, default_value_t, conflicts_with_all = ["since", "until", "by"])]
     pub period: Period,
     /// Only the mail of this customer
     #[arg(long, value_name = "ID")]
@@ -38,6 +47,16 @@ pub struct StatsCall {
     /// Only the mail that this host has handled; not with a customer or a domain
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
+    /// Instead of a period: whole days in UTC from this one on, at most 400 days ago
+    #[arg(long, value_name = "DATE")]
+    pub since: Option<String>,
+    /// With --since: only the days before this one
+    #[arg(long, value_name = "DATE")]
+    pub until: Option<String>,
+    /// Show the figures for billing, with one row for each customer or domain; without --since,
+    /// those of 30 days
+    #[arg(long, value_enum)]
+    pub by: Option<Grouping>,
 }
 
 /// Counts of recipients by outcome. Mail that the fleet generates is not counted.
@@ -100,14 +119,16 @@ pub struct StatsRow {
 pub struct FleetStats {
     /// The period that is covered, which determines whether the rows are minutes, hours or days.
     pub period: Period,
-    /// One row for each interval of the period, oldest first. The last row is the current interval.
+    /// One row for each interval of the period, oldest first. Without `until`, the last row is the
+    /// current interval.
     pub rows: Vec<StatsRow>,
     /// The number of recipients that are queued now.
     pub queued: u64,
     /// The hosts whose latest counts are missing, each with the reason.
     pub problems: Vec<String>,
     /// Mail before this time is not counted, or only in part. This is the time
-    /// at which a host lost its statistics, and `null` if there is none in the period.
+    /// at which a host lost its statistics, and `null` if there is none in the period. With
+    /// `since`, `gaps` has this.
     pub counted_since: Option<UnixTime>,
     /// Descriptions of counts that are permanently lost, each with the reason.
     pub gaps: Vec<String>,
@@ -181,23 +202,46 @@ pub(super) async fn answer(admin: &Admin, call: StatsCall) -> Answer<FleetStats>
         }
         state.hosts().named(name).ok_or_else(|| ApiError::no_such("host", name, "host list"))?;
     }
-    Ok(gather(&admin.stats, &StatsCall { domain, ..call }).await)
+    let call = StatsCall { domain, ..call };
+    let subject = subject_of(&state, &call);
+    if call.since.is_none() && call.until.is_none() {
+        return Ok(gather(&admin.stats, subject, call.period).await);
+    }
+    of_days(admin, subject, call.days(wall_time())?).await
 }
 
-/// Queries all hosts for their statistics and combines the answers. `call.domain` must be spelled
-/// as in the domain table.
-async fn gather(hosts: &QueryAll<StatsHandler>, call: &StatsCall) -> FleetStats {
-    let (state, now) = (hosts.local().cluster.view(), wall_time());
+/// Returns the statistics of a range of days, with a row for each.
+async fn of_days(admin: &Admin, subject: Subject, days: Range<u64>) -> Answer<FleetStats> {
+    let (coverage, scope) = (Coverage::refresh(admin).await?, subject.scope());
+    let queued = gather(&admin.stats, subject, Period::Hour).await.queued;
+    let (stats, period) = (admin.stats.local().stats.clone(), Period::Month);
+    let intervals = move || days.start..=days.end - 1;
+    let found = run_blocking(move || stats.read(scope, period, intervals())).await?;
+    let mut sums = HashMap::<Key, Values>::new();
+    for ProcessCounts(key, _, values) in found.map_err(unreadable)? {
+        sums.entry(key).or_default().add(&values);
+    }
+    let rows = rows(&sums, (scope, period), intervals());
+    let (problems, gaps) = (coverage.problems(&days), coverage.gaps(&days));
+    Ok(FleetStats { period, rows, queued, problems, counted_since: None, gaps })
+}
+
+/// Returns whose mail a call is about. `call.domain` must be spelled as in the domain table.
+fn subject_of(state: &State, call: &StatsCall) -> Subject {
     let owner = |name| state.domains().get(name).map(|row| row.owner);
     let customer = call.customer.as_deref().map(|id| state.customers().owner(id));
     let owner = call.domain.as_deref().map(|name| owner(name).unwrap_or_default());
     let host = call.host.as_deref().and_then(|name| state.hosts().named(name));
-    let subject = match (customer.or(owner), host) {
+    match (customer.or(owner), host) {
         (Some(owner), _) => Subject::Customer { owner, domain: call.domain.clone() },
         (None, Some(host)) => Subject::Host(host.id),
         (None, None) => Subject::Fleet,
-    };
-    let (scope, period) = (subject.scope(), call.period);
+    }
+}
+
+/// Queries all hosts for their statistics and combines the answers.
+async fn gather(hosts: &QueryAll<StatsHandler>, subject: Subject, period: Period) -> FleetStats {
+    let (state, now, scope) = (hosts.local().cluster.view(), wall_time(), subject.scope());
     let mut replies = hosts.ask(&StatsQuery::Rows { subject, period, now }, TIMEOUT).receiver;
     let mut answers = Vec::new();
     while let Some(reply) = replies.recv().await {
@@ -234,13 +278,8 @@ fn combine_answers(
     let queued = given().flat_map(|answer| &answer.queued).map(|(_, count)| count).sum();
     let present = Key(period, *period.intervals(now).end(), scope);
     sums.entry(present).or_default().add(&Values::of(Measure::Queued, queued));
-    let start_of = |interval| UnixTime::from_periods(interval, period.interval());
-    let row = |interval| {
-        let values = sums.get(&Key(period, interval, scope)).copied().unwrap_or_default();
-        let (counts, queued) = (Counts::from_values(&values), values.get(Measure::Queued));
-        StatsRow { start: start_of(interval), counts, queued }
-    };
-    let mut gaps = removed_host_gaps(state, start_of(*period.intervals(now).start()));
+    let start = UnixTime::from_periods(*period.intervals(now).start(), period.interval());
+    let mut gaps = removed_host_gaps(state, start);
     if fleet.get(Measure::Dropped) > 0 && scope != Scope::FLEET {
         gaps.push("a host has dropped counts that it could not write".to_owned());
     }
@@ -248,8 +287,21 @@ fn combine_answers(
         answers.iter().filter_map(|reply| missing_counts_reason(state, reply)).collect();
     problems.sort();
     let counted_since = Some(fleet.get(Measure::Began)).filter(|at| *at > 0).map(UnixTime::from_ms);
-    let rows = period.intervals(now).map(row).collect();
+    let rows = rows(&sums, (scope, period), period.intervals(now));
     FleetStats { period, rows, queued, problems, counted_since, gaps }
+}
+
+fn rows(
+    sums: &HashMap<Key, Values>,
+    (scope, period): (Scope, Period),
+    intervals: RangeInclusive<u64>,
+) -> Vec<StatsRow> {
+    let row = |interval| {
+        let values = sums.get(&Key(period, interval, scope)).copied().unwrap_or_default();
+        let (counts, queued) = (Counts::from_values(&values), values.get(Measure::Queued));
+        StatsRow { start: UnixTime::from_periods(interval, period.interval()), counts, queued }
+    };
+    intervals.map(row).collect()
 }
 
 /// Returns the reason why counts of the host in `reply` are missing, or `None` if none are missing.

@@ -53,9 +53,16 @@ fn print_login_link(row: &LinkRow, output: Output) -> anyhow::Result<()> {
 }
 
 fn list(customers: &Vec<CustomerRow>, output: Output) -> anyhow::Result<()> {
-    let header = ["CUSTOMER", "STATUS", "NAME", "CONTACTS", "MX NAMES"];
-    let rows = customers
-        .iter()
-        .map(|row| cells![row.id, serialized_name(row.status), row.name, row.contacts, row.names]);
+    let header = ["CUSTOMER", "STATUS", "NAME", "CONTACTS", "MX NAMES", "REPORT"];
+    let rows = customers.iter().map(|row| {
+        cells![
+            row.id,
+            serialized_name(row.status),
+            row.name,
+            row.contacts,
+            row.names,
+            serialized_name(row.report)
+        ]
+    });
     output.table(customers, &header, rows)
 }

@@ -23,9 +23,11 @@ pub(super) fn run(
         ),
     )?;
     let row: ForgetRow = client.call(&Call::Forget(call))?;
-    let header = ["HOST", "TRACE", "RETURN PATHS", "KEPT MAIL"];
+    let header = ["HOST", "TRACE", "RETURN PATHS", "KEPT MAIL", "BILLING"];
     let rows = row.nodes.iter().map(|node| match &node.erased {
-        Some(erased) => cells![node.node, erased.trace, erased.returns, erased.kept],
+        Some(erased) => {
+            cells![node.node, erased.trace, erased.returns, erased.kept, erased.mailboxes]
+        }
         None => cells![node.node, node.error.as_deref().unwrap_or_default()],
     });
     output.table(&row, &header, rows)?;

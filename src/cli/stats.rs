@@ -1,8 +1,8 @@
-//! The `mxfleet stats` command, which shows counts of mail over time.
+//! The `mxfleet stats` command, which shows counts of mail over time, or by customer.
 
 use mxfleet_admin::call::Call;
 use mxfleet_admin::client::AdminClient;
-use mxfleet_admin::stats::{Counts, FleetStats, StatsCall};
+use mxfleet_admin::stats::{Billing, BillingRow, Counts, FleetStats, Grouping, StatsCall};
 use mxfleet_web::{interval_label, stats_gaps};
 
 use super::Output;
@@ -10,6 +10,9 @@ use super::cell::cells;
 use super::output::sanitize;
 
 pub(super) fn run(call: StatsCall, client: &AdminClient, output: Output) -> anyhow::Result<()> {
+    if let Some(by) = call.by {
+        return print_billing(&client.call(&Call::Stats(call))?, by, output);
+    }
     let stats: FleetStats = client.call(&Call::Stats(call))?;
     let header = ["FROM", "ACCEPTED", "DELIVERED", "FAILED", "REJECTED", "QUEUED AT MOST"];
     let row = |label: &str, counts: &Counts, queued: u64| {
@@ -37,6 +40,24 @@ pub(super) fn run(call: StatsCall, client: &AdminClient, output: Output) -> anyh
         }
         for missing in stats.problems.iter().chain(&stats_gaps(&stats)) {
             eprintln!("warning: {}", sanitize(missing));
+        }
+    }
+    Ok(())
+}
+
+fn print_billing(billing: &Billing, by: Grouping, output: Output) -> anyhow::Result<()> {
+    let names = (by == Grouping::Domain).then_some("Domain").into_iter().chain(["Customer"]);
+    let header = Vec::from_iter(names.chain(BillingRow::FIGURES).map(str::to_uppercase));
+    let rows = billing.rows.iter().map(|row| {
+        let customer = format!("{}{}", row.customer, if row.is_former { " (former)" } else { "" });
+        let figures = row.figures().map(|figure| figure.to_string());
+        row.domain.clone().into_iter().chain([customer]).chain(figures).collect()
+    });
+    output.table(billing, &Vec::from_iter(header.iter().map(String::as_str)), rows)?;
+    if output == Output::Table {
+        eprintln!("{}", billing.period());
+        for why in billing.warnings() {
+            eprintln!("warning: incomplete: {}", sanitize(&why));
         }
     }
     Ok(())

@@ -11,6 +11,7 @@ use mxfleet_admin::desired::Drafts;
 use mxfleet_admin::domains::UncountedHandler;
 use mxfleet_admin::queue::{CustomerMailHandler, QueueHandler, etrn_forwarder};
 use mxfleet_admin::quotas::Quotas;
+use mxfleet_admin::reports::DigestHandler;
 use mxfleet_admin::trace::{SEARCHES_MAX, TraceHandler};
 use mxfleet_admin::turns::Turns;
 use mxfleet_base::authentication::Authenticator;
@@ -161,6 +162,7 @@ impl Node {
         let retention = Retention {
             cluster: cluster.clone(),
             trace: trace.clone(),
+            stats: stats.clone(),
             queue: queue.clone(),
             copies: copies.clone(),
             returns,
@@ -242,6 +244,7 @@ impl Node {
             trace: traces,
             stats,
             customer_mail: QueryAll::new(cluster.clone(), name, customer_mail),
+            digests: QueryAll::new(cluster.clone(), name, DigestHandler(queue.clone())),
             links: Links::new(cluster.clone(), mailer.clone()),
             quotas: Quotas::new(&limits),
             own: Arc::new(own),

@@ -36,6 +36,7 @@ use mxfleet_admin::backend::Backend;
 use mxfleet_admin::hosts::begin_scheduled_drains;
 use mxfleet_admin::http::metrics::{self, Sources};
 use mxfleet_admin::http::public::{self, Endpoint, Health};
+use mxfleet_admin::reports::send_reports;
 use mxfleet_base::config::{Config, Limits};
 use mxfleet_base::resolver::Dns;
 use mxfleet_base::system::supervisor::{self, InheritedSockets};
@@ -233,6 +234,7 @@ impl Node {
         workers.start_graceful("audit", self.admin.audit.clone().run());
         workers.start("scheduled-drains", begin_scheduled_drains(Arc::clone(&self.admin)));
         workers.start_graceful("retention", self.retention.clone().run());
+        workers.start("customer-reports", send_reports(Arc::clone(&self.admin)));
         workers.start("address-notifications", announcement::run(self.path.mailer.clone()));
         self.admin.health.clone().start(workers);
     }
@@ -311,7 +313,7 @@ impl Node {
             if !trace.flush(timeout) {
                 tracing::error!("cannot write the last records of the trace");
             }
-            if let Err(error) = stats.flush() {
+            if let Err(error) = stats.close() {
                 tracing::error!(%error, "cannot write the last counts of the statistics");
             }
         };

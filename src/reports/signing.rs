@@ -22,7 +22,7 @@ use rustls::pki_types::PrivateKeyDer;
 
 /// The header fields that are signed. Listing a field twice keeps anybody from adding a second
 /// instance of it (RFC 6376 section 8.15).
-const SIGNED_FIELDS: [&str; 13] = [
+const SIGNED_FIELDS: [&str; 15] = [
     "From",
     "From",
     "To",
@@ -33,6 +33,8 @@ const SIGNED_FIELDS: [&str; 13] = [
     "Date",
     "Message-ID",
     "Auto-Submitted",
+    "List-Unsubscribe",
+    "List-Unsubscribe-Post",
     "MIME-Version",
     "Content-Type",
     "Content-Transfer-Encoding",

@@ -10,6 +10,7 @@ use mxfleet_delivery::worker::QueueManager;
 use mxfleet_fleet::copies::Copies;
 use mxfleet_fleet::peers::QueryHandler;
 use mxfleet_reports::bounce::verp::VerpRecords;
+use mxfleet_reports::stats::Stats;
 use mxfleet_reports::trace::{ErasedRecords, Trace};
 use mxfleet_state::{Person, settings};
 use mxfleet_util::{Clock, Ticks};
@@ -26,6 +27,8 @@ pub struct Retention {
     pub cluster: Cluster,
     /// The trace, which records the senders and recipients of all mail.
     pub trace: Trace,
+    /// The statistics, which have a hash of each mailbox that has received mail.
+    pub stats: Stats,
     /// The queue, which holds the mail that is kept after a failure.
     pub queue: QueueManager,
     /// Passes the erasure of kept mail on to the hosts that hold its copies.
@@ -57,6 +60,9 @@ pub struct Erased {
     pub returns: u64,
     /// The number of recipients erased from the mail that was kept after a failure.
     pub kept: u64,
+    /// The number of erased records that the mailbox has received mail, which serve for billing.
+    #[serde(default)]
+    pub mailboxes: u64,
 }
 
 impl Retention {
@@ -84,7 +90,8 @@ impl Retention {
     fn erase(&self, request: &Forget, kept: u64) -> io::Result<Erased> {
         let Forget { person, number, .. } = request;
         let ErasedRecords { records, damaged_days } = self.trace.erase(person, Some(*number))?;
-        Ok(Erased { trace: records, damaged_days, returns: self.returns.erase(person)?, kept })
+        let (returns, mailboxes) = (self.returns.erase(person)?, self.stats.erase(person)?);
+        Ok(Erased { trace: records, damaged_days, returns, kept, mailboxes })
     }
 }
 

@@ -71,6 +71,8 @@ fn history() -> Vec<Command> {
     );
     all.push(DomainCommand::Add(with_rules).into());
     all.extend(reports(all.len() as u64));
+    let (id, frequency) = ("acme".to_owned(), mxfleet_util::Since::decoded(None));
+    all.push(CustomerCommand::SetReport { id, frequency }.into());
     all.extend(join(11));
     let (starts_at, deadline) = (releases::NOW + mxfleet_util::duration::DAY, None);
     all.push(ScheduleCommand::Drain { name: name(), starts_at, deadline }.into());
@@ -221,7 +223,14 @@ fn the_history_reaches_every_table() {
     let mut state = State::default();
     let mut unchanged = lists(&state);
     // The tests of their own tables restore these lists, and tombstones have no uploads.
-    let elsewhere = [("authserv_ids", 0), ("blacklist", 8), ("sources", 3), ("schedule", 1)];
+    let elsewhere = [
+        ("authserv_ids", 0),
+        ("blacklist", 8),
+        ("sources", 3),
+        ("schedule", 1),
+        ("reports", 1),
+        ("reports", 2),
+    ];
     // No command can enlarge the rows of these: suspects, counts of freezes, handovers, and the
     // IDs of faulty hosts.
     let small = [("blacklist", 3), ("blacklist", 4), ("trace_log", 1), ("incidents", 2)];

@@ -61,6 +61,8 @@ impl Topic {
     pub const KNOWN_NETWORKS: Self = Self(16);
     /// The topic for what has become of a customer's mail after an outage.
     pub const OUTAGE_MAIL: Self = Self(17);
+    /// The topic for the kept mail that reports to customers list.
+    pub const DIGESTS: Self = Self(18);
 }
 
 /// The greeting that both nodes send in the first stream of a connection.

@@ -1,10 +1,12 @@
 //! The commands that add, change and remove customers.
 
+use mxfleet_util::Since;
 use serde::{Deserialize, Serialize};
 
 use super::{Customer, CustomerStatus};
+use crate::settings::ReportFrequency;
 use crate::table::{Table, TableCommand};
-use crate::{CommandError, CommandResult, RowKey, State, mta_sts, names};
+use crate::{CommandError, CommandResult, RowKey, State, domains, mta_sts, names, reports};
 
 /// A command that adds, changes or removes a customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +40,13 @@ pub enum CustomerCommand {
         /// The MX names, in order of preference.
         names: Vec<String>,
     },
+    /// Sets how often the customer gets a report.
+    SetReport {
+        /// The customer's ID.
+        id: String,
+        /// The frequency, or `None` for the fleet's default.
+        frequency: Since<19, Option<ReportFrequency>>,
+    },
 }
 
 impl TableCommand for CustomerCommand {
@@ -51,8 +60,9 @@ impl TableCommand for CustomerCommand {
             }
             Self::Set { id, name, contacts } => {
                 let changed = state.customers.set(at, id, name.as_deref(), contacts.as_deref())?;
-                if contacts.is_some() {
+                if let Some(contacts) = contacts {
                     state.links.forget_customer(id);
+                    reports::contacts_changed(state, id, contacts);
                 }
                 Ok(changed)
             }
@@ -65,6 +75,12 @@ impl TableCommand for CustomerCommand {
             }
             Self::Remove { id } => remove(state, id),
             Self::AssignNames { id, names } => names::assign(state, id, names),
+            Self::SetReport { id, frequency } => {
+                // The row stays as it is, and gets a new version.
+                let changed = state.customers.set(at, id, None, None)?;
+                reports::set_frequency(state, id, **frequency);
+                Ok(changed)
+            }
         }
     }
 
@@ -87,6 +103,10 @@ impl TableCommand for CustomerCommand {
             Self::AssignNames { id, names } => {
                 format!("customer set {id} --names {}", names.join(","))
             }
+            Self::SetReport { id, frequency } => match **frequency {
+                Some(frequency) => format!("customer set {id} --report {frequency}"),
+                None => format!("customer set {id} --report default"),
+            },
         })
     }
 
@@ -96,6 +116,7 @@ impl TableCommand for CustomerCommand {
             | Self::Set { id, .. }
             | Self::SetStatus { id, .. }
             | Self::AssignNames { id, .. }
+            | Self::SetReport { id, .. }
             | Self::Remove { id } => Some(RowKey::Customer(id)),
         }
     }
@@ -118,7 +139,9 @@ fn remove(state: &mut State, id: &str) -> CommandResult {
             domain.name
         )));
     }
+    let owner = state.customers.owner(id);
     state.customers.remove(id)?;
+    domains::remember_customer(state, id, owner);
     state.for_each_table(|table| table.forget_customer(id));
     Ok(1)
 }

@@ -81,6 +81,11 @@ impl Customers {
         self.owners.first(1, |row| row.value == owner).pop().map(|row| &*row.key)
     }
 
+    /// Returns about when the oldest customer was added.
+    pub fn first_added_at(&self) -> Option<UnixTime> {
+        self.owners.sorted().into_iter().map(|row| row.value.created_at()).min()
+    }
+
     pub(crate) fn has_several(&self) -> bool {
         self.rows.len() > 1
     }

@@ -28,6 +28,7 @@ pub use options::{
     DomainOptions, MtaStsMode, OptionValue, OutageRecipients, ReturnPath, Score, Verify,
 };
 pub use overlap::Proof;
+pub(crate) use ownership::remember_customer;
 pub use ownership::{OwnerStamp, Period};
 pub use row::{Claim, Domain, wildcard_parent};
 use rpds::RedBlackTreeSetSync;

@@ -64,7 +64,8 @@ impl Domain {
 }
 
 /// The former owners of each domain name, oldest first, with the time at which their ownership
-/// ended.
+/// ended. A removed customer is the former owner of `@` and its ID, which is also its key among the
+/// sources, so that its source pays for the record.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FormerOwners {
     rows: Sharded<CompactString, Vec<(OwnerId, UnixTime)>>,
@@ -96,6 +97,11 @@ impl FormerOwners {
     /// has.
     pub(crate) fn ended_at(&self, name: &str) -> UnixTime {
         self.of(domain_of_route(name)).last().map_or(UnixTime::EPOCH, |(_, at)| *at)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&str, OwnerId)> {
+        let rows = self.rows.sorted().into_iter();
+        rows.flat_map(|row| row.value.iter().map(|(owner, _)| (row.key.as_str(), *owner)))
     }
 
     fn add(&mut self, name: &str, owner: OwnerId, now: UnixTime) {
@@ -146,9 +152,26 @@ impl Domains {
         !self.former.of(name).is_empty()
     }
 
+    /// Returns each domain that has left a customer in the last 400 days, with that customer.
+    pub fn former_domains(&self) -> impl Iterator<Item = (&str, OwnerId)> {
+        self.former.iter().filter(|(name, _)| !name.starts_with('@'))
+    }
+
+    /// Returns the ID and the owner ID of each customer that was removed in the last 400 days.
+    pub fn former_customers(&self) -> impl Iterator<Item = (&str, OwnerId)> {
+        self.former.iter().filter_map(|(name, owner)| Some((name.strip_prefix('@')?, owner)))
+    }
+
     /// Returns the former owners of the domain `name` and of the wildcards that match it.
     pub fn former_owners(&self, name: &str) -> impl Iterator<Item = OwnerId> {
         matching_names(name).flat_map(|name| self.former.of(&name)).map(|(owner, _)| *owner)
+    }
+}
+
+/// Remembers the ID of a removed customer, whose last mail may still have to be billed.
+pub(crate) fn remember_customer(state: &mut State, id: &str, owner: OwnerId) {
+    if state.has_version(19) {
+        state.domains.former.add(&format!("@{id}"), owner, state.request_time);
     }
 }
 

@@ -119,6 +119,7 @@ impl TableCommand for ClusterCommand {
                 let removed = remove(state, name, true)?;
                 state.hosts.tokens = Default::default();
                 state.links.revoke_all();
+                state.reports.revoke_all();
                 state.operators.revoke_all(now);
                 Ok(removed)
             }

@@ -98,6 +98,7 @@ impl TableCommand for LinkCommand {
                     }
                     Ok(changed)
                 }
+                Self::End { hash } if state.reports.revoke(hash) => Ok(1),
                 Self::End { hash } => {
                     state.links.get_valid(hash, lifetime, now).ok_or_else(invalid_link)?;
                     Arc::make_mut(&mut state.links.rows).remove(hash);

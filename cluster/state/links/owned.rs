@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::blacklist::BlacklistCommand;
 use crate::command::batch;
+use crate::customers::CustomerCommand;
 use crate::domains::DomainCommand;
 use crate::incidents::IncidentCommand;
 use crate::recipients::RecipientsCommand;
@@ -69,7 +70,7 @@ impl TableCommand for OwnedChange {
     }
 }
 
-/// Returns whether `command` changes nothing but domains of `owner`.
+/// Returns whether `command` changes nothing but the domains and the reports of `owner`.
 fn concerns_only(command: &Command, owner: OwnerId, state: &State) -> bool {
     let is_own = |name: &str| state.domains.get(name).is_some_and(|row| row.owner == owner);
     match command {
@@ -80,6 +81,9 @@ fn concerns_only(command: &Command, owner: OwnerId, state: &State) -> bool {
         Command::Blacklist(BlacklistCommand::Remove { address }) => is_own(domain_of(address)),
         Command::Domain(_) | Command::Recipients(_) => {
             matches!(command.row(), Some(RowKey::Domain(name)) if is_own(name))
+        }
+        Command::Customer(CustomerCommand::SetReport { id, .. }) => {
+            state.customers.owner(id) == owner
         }
         _ => false,
     }

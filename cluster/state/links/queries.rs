@@ -21,6 +21,9 @@ impl<'a> LinksView<'a> {
     /// not valid. `hash` is the SHA-256 hash of the link's secret.
     pub fn customer(self, hash: &[u8; 32], now: UnixTime) -> Option<(&'a Customer, UnixTime)> {
         let now = now.max(self.state.clock);
+        if let Some(of_report) = self.state.report_link(hash) {
+            return Some(of_report).filter(|(_, ends_at)| now < *ends_at);
+        }
         let (link, mut ends_at) = self.state.links.get_valid(hash, self.lifetime(), now)?;
         if let LinkRequest::InSession(login) = &link.request {
             ends_at = ends_at.min(self.state.operators.session_ends_at(&login.1, now)?);

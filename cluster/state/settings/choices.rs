@@ -1,5 +1,6 @@
 //! The values of settings that are one of a few words.
 
+use serde::{Deserialize, Serialize};
 use strum::{Display, EnumString, VariantArray, VariantNames};
 
 use super::Value;
@@ -51,6 +52,28 @@ pub enum AuthenticatedMail {
     Needed,
     /// All mail is checked with SPF, DKIM and DMARC.
     All,
+}
+
+/// How often a customer gets a report by mail.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    Display,
+    EnumString,
+    VariantArray,
+    VariantNames,
+    Serialize,
+    Deserialize,
+)]
+#[strum(serialize_all = "lowercase")]
+#[serde(rename_all = "lowercase")]
+pub enum ReportFrequency {
+    Off,
+    Daily,
+    Weekly,
 }
 
 /// Which addresses of a message the fleet's rules can block.
@@ -152,5 +175,6 @@ words!(
     FilterMode,
     FilterFailure,
     QuarantineMode,
+    ReportFrequency,
     TlsaMode
 );

@@ -25,7 +25,7 @@ pub use catalog::{
 };
 pub use choices::{
     AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, NonCustomerBounces,
-    QuarantineMode, TlsaMode,
+    QuarantineMode, ReportFrequency, TlsaMode,
 };
 pub use commands::SettingCommand;
 pub use dns_lists::{DnsList, Zone};

@@ -55,7 +55,7 @@ enum Subject {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Load {
     Light,
-    /// The call reads the queues of all hosts, or the whole blacklist.
+    /// The call reads the queues of all hosts, the whole blacklist, or the statistics of many days.
     Heavy,
     /// The call searches the trace of all hosts.
     Search,
@@ -89,11 +89,19 @@ impl Identity {
         self.customer.as_ref().is_some_and(|row| row.status == CustomerStatus::Suspended)
     }
 
+    /// Returns whether the credential is the link in a report, which has fewer rights than its
+    /// customer.
+    pub fn is_of_report(&self) -> bool {
+        self.operator.is_none() && self.role == OperatorRole::Support
+    }
+
     /// Returns whose quota the calls use.
     pub(super) fn account(&self) -> Account {
-        match (&self.role, &self.operator) {
-            (OperatorRole::Customer(id), _) => Account::Customer(id.clone()),
-            (_, operator) => {
+        match (&self.role, &self.operator, &self.customer) {
+            (OperatorRole::Customer(id), ..) | (_, None, Some(Customer { id, .. })) => {
+                Account::Customer(id.clone())
+            }
+            (_, operator, _) => {
                 Account::Operator(operator.as_ref().map(|it| it.name.clone()).unwrap_or_default())
             }
         }

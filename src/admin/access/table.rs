@@ -13,7 +13,7 @@ use super::{Load, Reach, Rule, Subject};
 use crate::blacklist::BlacklistCall;
 use crate::call::Call;
 use crate::cluster::ClusterCall;
-use crate::customers::CustomerCall;
+use crate::customers::{CustomerArgs, CustomerCall, CustomerValues};
 use crate::domains::{DomainArgs, DomainCall, DomainValues, RecipientFile};
 use crate::hosts::HostCall;
 use crate::migrations::MigrationCall;
@@ -46,20 +46,12 @@ fn heavy(rule: Rule) -> Rule {
 /// Returns the rule of `call`.
 pub fn rule_of(call: &Call) -> Rule {
     match call {
-        Call::Customer(call) => match call {
-            CustomerCall::Show { id } => own(Read, [Customer(id.clone())]),
-            CustomerCall::List(_) => fleet(Read),
-            CustomerCall::Link { .. } => fleet(Assist),
-            CustomerCall::Add(_)
-            | CustomerCall::Set(_)
-            | CustomerCall::Suspend { .. }
-            | CustomerCall::Resume { .. }
-            | CustomerCall::Remove { .. } => fleet(Provision),
-        },
+        Call::Customer(call) => customer_rule(call),
         Call::Domain(call) => domain_rule(call),
         Call::Stats(call) => {
             let domain = call.domain.clone().map(Domain);
-            own(Read, call.customer.clone().map(Customer).into_iter().chain(domain))
+            let rule = own(Read, call.customer.clone().map(Customer).into_iter().chain(domain));
+            if call.by.is_some() || call.since.is_some() { heavy(rule) } else { rule }
         }
         Call::Trace(_) => Rule { load: Load::Search, ..own(Inspect, []) },
         Call::Explain(_) => fleet(Inspect),
@@ -123,6 +115,33 @@ pub fn rule_of_page(call: &PageCall) -> Rule {
         PageCall::ProbeAsCustomer(call) => probe_rule(Assist, call),
         PageCall::CheckFirstDomain(_) => fleet(Provision),
         PageCall::SetDomains { names, values } => set_rule(names, values),
+    }
+}
+
+/// Of its own values, a customer can set only how often it gets a report.
+fn customer_rule(call: &CustomerCall) -> Rule {
+    match call {
+        CustomerCall::Show { id } => own(Read, [Customer(id.clone())]),
+        CustomerCall::List(_) => fleet(Read),
+        CustomerCall::Link { .. } => fleet(Assist),
+        CustomerCall::Set(CustomerArgs {
+            id,
+            values:
+                CustomerValues {
+                    name: None,
+                    contacts: None,
+                    status: None,
+                    names: None,
+                    report: Some(_),
+                },
+            version: _,
+            unsubscribed: _,
+        }) => own(Assist, [Customer(id.clone())]),
+        CustomerCall::Add(_)
+        | CustomerCall::Set(_)
+        | CustomerCall::Suspend { .. }
+        | CustomerCall::Resume { .. }
+        | CustomerCall::Remove { .. } => fleet(Provision),
     }
 }
 

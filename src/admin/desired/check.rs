@@ -94,7 +94,7 @@ impl Draft {
             // A refused customer is added to the draft with default values, so that its domains do
             // not all fail too.
             if let DesiredRow::Customer { .. } = row {
-                let bare = customers::plan_new(&key.name, &CustomerValues::default());
+                let bare = customers::plan_new(&self.state, &key.name, &CustomerValues::default());
                 mode.dry_run(&mut self.state, &bare.unwrap_or_default());
             }
             checked.problems.extend(faults.into_iter().map(|FieldError { field, error }| {

@@ -47,7 +47,7 @@ fn rows(state: &State, table: Table, after: &str) -> Vec<DesiredRow> {
             customers
                 .map(|row| DesiredRow::Customer {
                     id: row.id.clone(),
-                    values: CustomerValues::of(row),
+                    values: CustomerValues::of(state, row),
                 })
                 .collect()
         }

@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn of_all_fields_of_a_customer_only_two_are_allowed() {
-        let all = json!({ "name": "Acme", "contacts": [], "status": "active", "names": [] });
+        let all = json!({ "name": "Acme", "contacts": [], "status": "active", "names": [], "report": "daily" });
         let is_allowed = |field: &&str| {
             let values = from_value(json!({ *field: all[field] })).unwrap();
             !is_refused(&DesiredRow::Customer { id: "acme".into(), values }, field)

@@ -90,7 +90,7 @@ pub(super) fn plan_missing(state: &State, id: &str, values: &CustomerValues, mod
                 .is_none_or(|new| *new == old.contacts || new.iter().any(is_known))
     });
     if !is_same {
-        return customers::plan_new(id, values);
+        return customers::plan_new(state, id, values);
     }
     let (mut steps, mut restored) =
         (vec![Step::new(WHOLE_ROW, SourceCommand::Restore(id.to_owned()))], state.clone());

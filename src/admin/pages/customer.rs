@@ -10,6 +10,7 @@ use mxfleet_state::incidents::{Incident, MaintenanceWindow, Outage};
 use mxfleet_state::migrations::{Migration, MigrationStep, MxChangeNeed};
 use mxfleet_state::mta_sts::MtaStsWait;
 use mxfleet_state::recipients::RecipientList;
+use mxfleet_state::reports::ReportsView;
 use mxfleet_state::{OwnerId, State};
 use mxfleet_util::{AgreedTime, UnixTime};
 
@@ -42,6 +43,10 @@ impl CustomerView {
 
     pub fn owner(&self) -> OwnerId {
         self.state().customers().owner(&self.customer.id)
+    }
+
+    pub fn reports(&self) -> ReportsView<'_> {
+        self.state().reports(&self.customer.id)
     }
 
     pub fn domains(&self) -> impl Iterator<Item = &Domain> {

@@ -77,6 +77,10 @@ pub struct Conditions {
     #[arg(long, value_name = "TEXT", requires = "quarantined")]
     #[serde(default, skip_serializing_if = "is_unused::<19, _>")]
     pub subject: Option<String>,
+    /// For `queue/kept`: only the message with this queue ID
+    #[arg(skip)]
+    #[serde(default, skip_serializing_if = "is_unused::<19, _>")]
+    pub message: Option<String>,
     /// For `queue/kept`: the `next_page` of the previous answer
     #[arg(skip)]
     #[serde(default, skip_serializing_if = "is_unused::<19, _>")]
@@ -139,7 +143,7 @@ impl Conditions {
         }
         Ok(KeptFilter {
             is_quarantined: self.quarantined,
-            ids: Vec::new(),
+            ids: self.message.iter().map(|id| parse_queue_id(id)).collect::<Result<_, _>>()?,
             matcher: self.matcher(state, reading)?,
             owner: self.owner,
             since: self.since,
@@ -289,6 +293,9 @@ impl Selection {
     pub(super) fn kept_filter(&self, state: &State) -> Answer<KeptFilter> {
         if self.conditions.page.is_some() {
             return Err(ApiError::invalid("a change has no pages"));
+        }
+        if self.conditions.message.is_some() {
+            return Err(ApiError::invalid("a change names its messages in `id`"));
         }
         let ids = self.ids.iter().map(|id| parse_queue_id(id)).collect::<Result<_, _>>()?;
         if self.allow && (self.ids.is_empty() || !self.conditions.quarantined) {

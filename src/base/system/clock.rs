@@ -56,6 +56,11 @@ pub fn format_time(at: UnixTime) -> String {
     timestamp(at).strftime(TIME_FORMAT).to_string()
 }
 
+/// Formats the date of a time: `2010-04-28`.
+pub fn format_day(at: UnixTime) -> String {
+    timestamp(at).strftime("%Y-%m-%d").to_string()
+}
+
 /// The `strftime` pattern that [`format_time`] uses.
 pub const TIME_FORMAT: &str = "%Y-%m-%d %H:%M UTC";
 

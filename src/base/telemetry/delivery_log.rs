@@ -275,6 +275,11 @@ impl DeliveryLog {
         self
     }
 
+    /// Returns the observers, for an event that has no line of its own.
+    pub fn observers(&self) -> impl Iterator<Item = &dyn Observer> {
+        self.observers.iter().map(Arc::as_ref)
+    }
+
     /// Logs that a message was accepted. For a requeued message, also logs its earlier queue ID.
     pub fn accepted(&self, acceptance: &Acceptance<'_>) {
         for observer in &self.observers {

@@ -160,7 +160,7 @@ pub(super) async fn add_customer(
         names: Some(initial_mx_names(nodes).iter().map(ToString::to_string).collect()),
         ..CustomerValues::default()
     };
-    let customer = CustomerArgs { id: id.to_owned(), values, version: None };
+    let customer = CustomerArgs { id: id.to_owned(), values, ..CustomerArgs::default() };
     ignore_conflict(change(admin, Call::Customer(CustomerCall::Add(customer))).await)
 }
 

@@ -51,9 +51,18 @@ impl KeptRecipient {
         self.awaits_recovery() && to.row(state).is_some() && !has_outage(&to, state, now)
     }
 
-    /// Returns until when the message is kept, as far as that is known `now`. For mail that has
-    /// expired in an outage, `queue.keep_failed` counts from the end of the outage.
+    /// Returns until when the message is kept, as far as that is known `now`.
     pub(crate) fn kept_until(&self, state: &State, now: AgreedTime) -> UnixTime {
+        let is_on = !state.settings().get(settings::queue::KEEP_FAILED).is_zero();
+        let domain = self.to.destination().row(state).filter(|_| is_on);
+        let for_report =
+            domain.and_then(|it| state.reports(&it.customer).keeps_until(self.failed_at));
+        self.usual_end(state, now).max(for_report.unwrap_or_default())
+    }
+
+    /// Returns the end of `queue.keep_failed`. For mail that has expired in an outage, that counts
+    /// from the end of the outage.
+    fn usual_end(&self, state: &State, now: AgreedTime) -> UnixTime {
         let usual = state.settings().get(settings::queue::KEEP_FAILED);
         let to = self.to.routed(state);
         if self.dsn != Some(EXPIRED_IN_OUTAGE) || usual.is_zero() || to.row(state).is_none() {

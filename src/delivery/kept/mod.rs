@@ -6,6 +6,7 @@
 //! stay.
 
 mod budget;
+mod digest;
 mod index;
 mod lifetime;
 mod summary;
@@ -16,10 +17,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 pub(crate) use budget::{budget, select_evictions};
+pub use digest::{Digest, Shortlist};
 pub(crate) use index::KeptIndex;
 pub(crate) use lifetime::{EXPIRED, EXPIRED_IN_OUTAGE, has_outage};
 use mxfleet_base::smtp::{Enhanced, Quarantined, Recipient, ReversePath};
 use mxfleet_spool::{EntryId, Message, RecipientOutcome};
+use mxfleet_state::settings::FilterKind;
 use mxfleet_state::{OwnerId, Person, State};
 use mxfleet_util::UnixTime;
 pub use summary::{KeptPage, KeptRow, KeptSummary};
@@ -55,6 +58,8 @@ struct KeptMessage {
     requeues: u8,
     /// The description of the message, while it is in the quarantine.
     quarantined: Option<Box<Quarantined>>,
+    /// Whether Rspamd has rejected the message, and not a rule.
+    is_by_score: bool,
 }
 
 impl KeptRecipient {
@@ -72,6 +77,11 @@ impl KeptRecipient {
             client: envelope.origin.ip,
             requeues: envelope.requeues,
             quarantined: envelope.quarantined.clone().filter(|_| envelope.requeued_from.is_none()),
+            // Only the verdict in X-Spam-Status records which check it was.
+            is_by_score: envelope
+                .filter_fields
+                .trim_end()
+                .ends_with(<&str>::from(FilterKind::Rspamd)),
         });
         let rows = kept.map(|(index, (to, state))| Self {
             id: message.id,

@@ -70,7 +70,7 @@ impl FromStr for KeptPage {
 }
 
 impl KeptRow {
-    fn new(row: &KeptRecipient) -> Self {
+    pub(super) fn new(row: &KeptRecipient) -> Self {
         Self {
             id: row.id.to_string(),
             from: row.message.from.as_ref().map(Address::to_string).unwrap_or_default(),

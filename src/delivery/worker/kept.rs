@@ -1,17 +1,18 @@
 //! Keeps mail that fails, and finds and erases kept mail.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use mxfleet_base::smtp::Envelope;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_spool::{EntryId, Message, ReadError, RecipientOutcome, Spool, StatusUpdate};
-use mxfleet_state::{Person, settings};
-use mxfleet_util::spawn_blocking;
+use mxfleet_state::{OwnerId, Person, settings};
+use mxfleet_util::{UnixTime, spawn_blocking};
 use parking_lot::Mutex;
 
 use super::{Engine, OperateError, QueueManager};
-use crate::kept::KeptPage;
+use crate::kept::{Digest, KeptPage};
 use crate::kept::{
     EXPIRED, EXPIRED_IN_OUTAGE, KeptFilter, KeptIndex, KeptRecipient, KeptSummary, has_outage,
 };
@@ -51,6 +52,21 @@ impl QueueManager {
             .with_kept_index(move |_, kept| {
                 KeptSummary::of(&kept.select(&filter, &state), page.as_ref())
             })
+            .await
+    }
+
+    /// Returns the mail that was kept for each customer in its period.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OperateError::Stopping`] if the node is shutting down.
+    pub async fn kept_digests(
+        &self,
+        periods: BTreeMap<OwnerId, Range<UnixTime>>,
+    ) -> Result<BTreeMap<OwnerId, Digest>, OperateError> {
+        let state = self.state();
+        self.engine
+            .with_kept_index(move |_, kept| Digest::of_customers(kept.rows(), &periods, &state))
             .await
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use mxfleet_base::smtp::{AllowRule, Enhanced, Envelope, Notify, Recipient};
 use mxfleet_base::system::clock::{format_time, wall_time, wall_us};
-use mxfleet_base::telemetry::delivery_log::Status;
+use mxfleet_base::telemetry::delivery_log::{Acceptance, Status};
 use mxfleet_spool::{Draft, EntryId, Message, MessageRecord, Queued, SpoolError};
 use mxfleet_state::domains::{DomainChange, DomainCommand};
 use mxfleet_state::senders::SenderRule;
@@ -99,6 +99,11 @@ impl QueueManager {
         self.engine.host.log.operator_action(Some(&id.to_string()), "requeued", by);
         let what = if first.quarantined().is_some() { "released" } else { "queued again" };
         self.release_rows(kept, Status::Requeued, &format!("{what} as message {new_id}"));
+        if first.quarantined().is_some() {
+            let (id, envelope, bytes) = (&new_id.to_string(), &queued.envelope, queued.bytes);
+            let released = Acceptance { id, envelope, bytes };
+            self.engine.host.log.observers().for_each(|observer| observer.released(&released));
+        }
         self.accept(queued);
         self.spool().flush().await?;
         Ok(new_id)

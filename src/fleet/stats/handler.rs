@@ -10,7 +10,7 @@ use mxfleet_delivery::worker::QueueManager;
 use mxfleet_reports::stats::{Changes, Period, ProcessCounts, Scope, Stats};
 use mxfleet_state::hosts::Host;
 use mxfleet_state::{HostId, OwnerId};
-use mxfleet_util::UnixTime;
+use mxfleet_util::{Since, UnixTime};
 use serde::{Deserialize, Serialize};
 
 use crate::peers::QueryHandler;
@@ -52,6 +52,8 @@ pub enum StatsQuery {
     Sample,
     /// Asks for the rows that have changed after the position `after`. `by` is the asking host.
     Changes { after: u64, by: HostId },
+    /// Asks for the newest changes, which may not have reached the asking host yet.
+    Latest(Since<19>),
 }
 
 /// A host's answer to a `StatsQuery`. Fields that were not asked for are empty.
@@ -67,6 +69,9 @@ pub struct StatsAnswer {
     /// The error that kept the latest counts from being written, so that they are missing from the
     /// rows.
     pub unwritten: Option<String>,
+    /// The number that stands for the answering process in its rows, in answer to `Latest`.
+    #[serde(default)]
+    pub process: Option<u32>,
 }
 
 impl Subject {
@@ -112,9 +117,9 @@ impl StatsHandler {
             StatsQuery::Rows { subject, period, now } => {
                 answer.unwritten = self.stats.flush().err().map(|error| error.to_string());
                 let scope = subject.scope();
-                answer.rows = self.stats.read(Scope::FLEET, period, now)?;
+                answer.rows = self.stats.read(Scope::FLEET, period, period.intervals(now))?;
                 if scope != Scope::FLEET {
-                    answer.rows.extend(self.stats.read(scope, period, now)?);
+                    answer.rows.extend(self.stats.read(scope, period, period.intervals(now))?);
                 }
                 let host = self.cluster.node_id();
                 let queued = self.queue.with_schedule(|all| {
@@ -123,6 +128,11 @@ impl StatsHandler {
                     wanted.map(|(_, recipients)| recipients).sum()
                 });
                 answer.queued = vec![(scope, queued)];
+            }
+            StatsQuery::Latest(_) => {
+                answer.unwritten = self.stats.flush().err().map(|error| error.to_string());
+                let (changes, process) = self.stats.latest()?;
+                (answer.changes, answer.process) = (changes, Some(process));
             }
             StatsQuery::Sample => answer.queued = self.sample(),
             StatsQuery::Changes { after, by } => {

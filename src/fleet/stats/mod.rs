@@ -72,6 +72,7 @@ async fn copy(hosts: &QueryAll<StatsHandler>, node: HostId) {
         let state = hosts.local().cluster.view();
         let mut before: Vec<&Host> = state.hosts().iter().filter(|host| host.id != node).collect();
         before.sort_by_key(|host| node.wrapping_sub(host.id));
+        let is_alone = !before.iter().any(|host| host.is_in_service());
         let (mut sources, mut pause) = (0, COPY_EVERY);
         for host in before {
             match copy_from(hosts, host, node).await {
@@ -84,6 +85,9 @@ async fn copy(hosts: &QueryAll<StatsHandler>, node: HostId) {
             if sources == SOURCE_HOSTS {
                 break;
             }
+        }
+        if (sources > 0 || is_alone) && pause == COPY_EVERY {
+            hosts.local().stats.set_caught_up();
         }
         tick(pause).await;
     }
@@ -101,7 +105,7 @@ async fn copy_from(hosts: &QueryAll<StatsHandler>, host: &Host, by: HostId) -> i
     let changes = reply.answer.map_err(io::Error::other)?.changes;
     let is_end = changes.is_end;
     if changes.position != after {
-        blocking(hosts, move |stats| stats.merge(id, &changes)).await?;
+        blocking(hosts, move |stats| stats.merge(Some(id), &changes)).await?;
     }
     Ok(is_end)
 }

@@ -41,6 +41,10 @@ impl<I: Intake> Inbound<I> {
         let FilteredMessage { draft, mut envelope, bytes, refusal } = message;
         let id = draft.id().to_string();
         if envelope.quarantined.is_some() && self.has_rate_for(&envelope.recipients, bytes) {
+            let view = self.policy.state();
+            for to in envelope.recipients.iter().filter(|to| has_quarantine(&view, to)) {
+                self.log.observers().for_each(|observer| observer.quarantined(to));
+            }
             draft.quarantine(envelope.clone(), self.states(&envelope, &refusal.reply));
         } else if envelope.quarantined.is_some() {
             METRICS.quarantine_skipped_total.inc();

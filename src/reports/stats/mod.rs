@@ -5,32 +5,44 @@
 //! seconds (`store.rs`). That database also has copies of the rows of all other hosts. An answer
 //! reads a few rows for each interval, whatever the number of domains and messages.
 
+mod gaps;
+mod mailboxes;
 mod row;
 mod store;
 mod tally;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
+use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+pub use gaps::gaps;
+pub use mailboxes::{MAILBOXES_MAX, MailboxCount};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::Observer;
 use mxfleet_cluster::Cluster;
-use mxfleet_state::HostId;
+use mxfleet_state::hosts::Host;
+use mxfleet_state::{HostId, Person};
 use mxfleet_util::UnixTime;
+use mxfleet_util::duration::DAY;
 use parking_lot::Mutex;
-pub use row::{Key, Measure, Period, ProcessCounts, Reason, Scope, Values};
+pub use row::{DAYS_KEPT, Key, Measure, Period, ProcessCounts, Reason, Scope, Values};
 pub use store::Changes;
 
+use self::mailboxes::MailboxDays;
 use self::store::Store;
 use self::tally::Tally;
 use super::trace;
 
-/// The maximum number of rows that wait in memory while the disk is full, about 30 MiB. Beyond
+/// The maximum number of rows that wait in memory while the disk is full, about 40 MiB. Beyond
 /// that, all but the fleet's totals are dropped.
 const UNWRITTEN_MAX: usize = 200_000;
+/// How long a host may take to fetch the changes of a busy fleet before it counts as behind.
+const LAG_MAX: Duration = Duration::from_mins(2);
+/// The number of domains whose mailboxes are counted before writers get their turn.
+const DOMAINS_AT_ONCE: usize = 1000;
 
 /// The mail statistics on this host. Clones share their state. Methods that return an `io::Result`
 /// block.
@@ -52,7 +64,14 @@ struct Inner {
 }
 
 #[derive(Default)]
-struct UnwrittenRows(HashMap<Key, Values>);
+struct UnwrittenRows {
+    counts: HashMap<Key, Values>,
+    mailboxes: HashSet<MailboxDays>,
+    /// The day that this process has [opened](Measure::Opened), and not closed yet.
+    open_day: Option<u64>,
+    /// Whether the node is stopping, and so opens no day.
+    has_ended: bool,
+}
 
 /// How far other hosts have copied this host's rows.
 #[derive(Default)]
@@ -63,13 +82,28 @@ struct ReplicationProgress {
     sent: HashMap<HostId, (u64, Instant)>,
     /// The latest flush time up to which some other host has stored all rows of this host.
     confirmed: Option<Instant>,
+    /// When this host last had all rows of the hosts that it copies from.
+    caught_up: Option<Instant>,
 }
 
 impl UnwrittenRows {
     fn add(&mut self, scope: Scope, at: UnixTime, values: &Values) {
         for period in Period::ALL {
             let key = Key(period, at.periods(period.interval()), scope);
-            self.0.entry(key).or_default().add(values);
+            self.counts.entry(key).or_default().add(values);
+        }
+    }
+
+    /// Closes the open day and opens `day`, if they differ.
+    fn turn_to(&mut self, day: Option<u64>, host: HostId) {
+        let before = std::mem::replace(&mut self.open_day, day);
+        let marks = [(before, Measure::Closed), (day, Measure::Opened)];
+        for (day, mark) in marks.into_iter().filter(|_| before != day) {
+            let keys =
+                [Scope::FLEET, Scope::of_host(host)].map(|of| Some(Key(Period::Month, day?, of)));
+            for key in keys.into_iter().flatten() {
+                self.counts.entry(key).or_default().add(&Values::of(mark, 1));
+            }
         }
     }
 }
@@ -116,27 +150,49 @@ impl Stats {
         written
     }
 
+    /// Writes the last counts of a node that stops, and notes that none are missing.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::flush`].
+    pub fn close(&self) -> io::Result<()> {
+        self.inner.unwritten.lock().has_ended = true;
+        self.flush()
+    }
+
     fn write(&self) -> io::Result<()> {
-        let mut unwritten = self.inner.unwritten.lock();
-        self.inner.tally.take(|scope, at, values| unwritten.add(scope, at, values));
-        if unwritten.0.is_empty() {
+        let (mut unwritten, state) = (self.inner.unwritten.lock(), self.inner.cluster.view());
+        let mailboxes = self.inner.tally.take(|scope, at, values| unwritten.add(scope, at, values));
+        if let (Ok(_), Some(id)) = (state.hosts().since::<19, _>(()), self.inner.cluster.node_id())
+        {
+            unwritten.mailboxes.extend(mailboxes);
+            // A host out of service closes its day now, since nobody fetches what it writes at its
+            // stop.
+            let goes_on =
+                !unwritten.has_ended && state.hosts().get(id).is_some_and(Host::is_in_service);
+            unwritten.turn_to(goes_on.then(|| wall_time().periods(DAY)), id);
+        }
+        let UnwrittenRows { counts, mailboxes, .. } = &mut *unwritten;
+        if counts.is_empty() {
             return Ok(());
         }
-        let version = self.inner.cluster.view().hosts().cluster_version().unwrap_or(0);
-        let rows = unwritten.0.iter().map(|(key, values)| (*key, values.in_version(version)));
-        let written = self.check_space().and_then(|()| self.with_store(|store| store.add(rows)));
+        let version = state.hosts().cluster_version().unwrap_or(0);
+        let rows = counts.iter().map(|(key, values)| (*key, values.in_version(version)));
+        let add = |store: &mut Store| store.add(rows, mailboxes.iter().copied().collect());
+        let written = self.check_space().and_then(|()| self.with_store(add));
         if written.is_ok() {
-            *unwritten = UnwrittenRows::default();
-        } else if unwritten.0.len() > UNWRITTEN_MAX {
+            (*counts, *mailboxes) = Default::default();
+        } else if counts.len() + mailboxes.len() > UNWRITTEN_MAX {
             // The fleet's totals are kept, and marked to show in which intervals other scopes lost
             // counts.
-            unwritten.0.retain(|Key(_, _, scope), _| *scope == Scope::FLEET);
-            unwritten.0.values_mut().for_each(|sum| sum.add(&Values::of(Measure::Dropped, 1)));
+            mailboxes.clear();
+            counts.retain(|Key(_, _, scope), _| *scope == Scope::FLEET);
+            counts.values_mut().for_each(|sum| sum.add(&Values::of(Measure::Dropped, 1)));
         }
         written
     }
 
-    /// Returns the rows of `scope` for the `period` that ends at `now`, including copies from other
+    /// Returns the rows of `scope` for some `intervals` of a `period`, including copies from other
     /// hosts.
     ///
     /// # Errors
@@ -147,9 +203,73 @@ impl Stats {
         &self,
         scope: Scope,
         period: Period,
-        now: UnixTime,
+        intervals: RangeInclusive<u64>,
     ) -> io::Result<Vec<ProcessCounts>> {
-        self.with_store(|store| store.read(scope, period, now))
+        self.with_store(|store| store.read(scope, period, intervals))
+    }
+
+    /// Returns for each of the `scopes` the sums of some `measures` over the `days`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::read`].
+    pub fn sums(
+        &self,
+        scopes: impl Iterator<Item = Scope>,
+        measures: &[Measure],
+        days: impl IntoIterator<Item = u64>,
+    ) -> io::Result<BTreeMap<Scope, Values>> {
+        // In this order, the index of a day is read from its start to its end.
+        let mut sums = BTreeMap::from_iter(scopes.map(|scope| (scope, Values::default())));
+        for day in days {
+            self.with_store(|store| store.add_day(day, measures, sums.iter_mut()))?;
+        }
+        Ok(sums)
+    }
+
+    /// Counts for each of the `domains` the mailboxes that have received mail on the `days`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::read`].
+    pub fn mailboxes(&self, domains: &[Scope], days: &Range<u64>) -> io::Result<Vec<MailboxCount>> {
+        let mut all = Vec::new();
+        for domains in domains.chunks(DOMAINS_AT_ONCE) {
+            all.extend(self.with_store(|store| store.count_mailboxes(domains, days))?);
+        }
+        Ok(all)
+    }
+
+    /// Erases that `person` has received mail, and returns the number of erased rows.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be opened or written.
+    pub fn erase(&self, person: &Person) -> io::Result<u64> {
+        let hashes = Vec::from_iter(person.mailboxes().map(|it| mailboxes::hash(&it)));
+        if self.flush().is_err() {
+            self.inner.unwritten.lock().mailboxes.retain(|row| !hashes.contains(&row.hash()));
+        }
+        self.with_store(|store| store.erase_mailboxes(&hashes)).map(|rows| rows as u64)
+    }
+
+    /// Returns the newest changes, and the number that stands for this process in its rows.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::read`].
+    pub fn latest(&self) -> io::Result<(Changes, u32)> {
+        self.with_store(|store| Ok((store.latest()?, store.process)))
+    }
+
+    /// Notes that this host has fetched all rows of the hosts that it copies from.
+    pub fn set_caught_up(&self) {
+        self.inner.copies.lock().caught_up = Some(Instant::now());
+    }
+
+    /// Returns whether this host has all but the latest rows. One that is new or was away does not.
+    pub fn is_caught_up(&self) -> bool {
+        self.inner.copies.lock().caught_up.is_some_and(|at| at.elapsed() < LAG_MAX)
     }
 
     /// Returns the next changed rows for the host `by`, which has stored all changes up to the
@@ -168,7 +288,7 @@ impl Stats {
             (Ok(changes), Some(by)) if changes.is_end => {
                 let before = copies.sent.insert(by, (changes.position, now));
                 let stored = before.filter(|(position, _)| *position == after).map(|(_, at)| at);
-                let stored = if changes.rows.is_empty() { Some(now) } else { stored };
+                let stored = if changes.position == after { Some(now) } else { stored };
                 copies.confirmed = copies.confirmed.max(stored);
             }
             (Ok(_), _) => {}
@@ -192,13 +312,13 @@ impl Stats {
         self.with_store(|store| store.position_of(host))
     }
 
-    /// Stores changed rows that were fetched from `host`.
+    /// Stores changed rows of another host. With `host`, they are the next of its changes.
     ///
     /// # Errors
     ///
     /// Fails if the disk is down to its reserve or the database cannot be written. The position of
     /// `host` does not advance, so the changes are fetched again.
-    pub fn merge(&self, host: HostId, changes: &Changes) -> io::Result<()> {
+    pub fn merge(&self, host: Option<HostId>, changes: &Changes) -> io::Result<()> {
         self.check_space()?;
         self.with_store(|store| store.merge(host, changes, self.now_for_expiry()))
     }
@@ -234,6 +354,7 @@ impl Stats {
         if let Some(error) = result.as_ref().err().filter(|error| trace::is_corruption(error)) {
             tracing::error!(%error, "the statistics are damaged; other hosts send their copies");
             *store = None;
+            self.inner.copies.lock().caught_up = None;
             trace::remove(path)?;
             // The loss is recorded, because a fleet of one host has no copy to restore the rows
             // from.

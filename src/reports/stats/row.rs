@@ -6,10 +6,13 @@ use std::time::Duration;
 use mxfleet_state::settings::FilterKind;
 use mxfleet_state::{HostId, OwnerId};
 use mxfleet_util::UnixTime;
-use mxfleet_util::duration::{HOUR, MINUTE};
+use mxfleet_util::duration::{DAY, HOUR, MINUTE};
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// How many days the daily rows stay: enough to compare a month with that of the year before.
+pub const DAYS_KEPT: u64 = 400;
 
 /// The time that a graph covers. Its last interval is the present one.
 #[derive(
@@ -67,6 +70,14 @@ impl Period {
             Self::Month => 29,
         };
         last.saturating_sub(earlier)..=last
+    }
+
+    /// Returns the number of the oldest interval whose rows are kept at `now`.
+    pub fn first_kept(self, now: UnixTime) -> u64 {
+        match self {
+            Self::Hour | Self::Day => *self.intervals(now).start(),
+            Self::Month => now.periods(DAY).saturating_sub(DAYS_KEPT),
+        }
     }
 }
 
@@ -128,7 +139,7 @@ impl Reason {
 
 /// Whose mail a row counts: the fleet, a host, a customer or a domain. The name is hashed, so that
 /// all rows have the same size.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Scope(pub(super) i64);
 
 impl Scope {
@@ -176,13 +187,28 @@ pub enum Measure {
     /// of their failure, which they take back.
     Requeued,
     /// The number of accepted recipients whose client used TLS, or did not.
-    Received { is_encrypted: bool },
+    Received {
+        is_encrypted: bool,
+    },
     /// The number of delivered recipients whose server was reached with TLS, or without.
-    Sent { is_encrypted: bool },
+    Sent {
+        is_encrypted: bool,
+    },
+    /// The number of accepted messages. One for several domains of a customer counts for each of
+    /// them, and once for the customer.
+    Messages,
+    /// The size of those messages.
+    Bytes,
+    /// The number of rejected recipients whose message went into the quarantine.
+    Quarantined,
+    /// How often a process has begun to count on this day, and how often it has written all its
+    /// counts and ended. They differ after a crash.
+    Opened,
+    Closed,
 }
 
 impl Measure {
-    fn index(self) -> usize {
+    pub(super) fn index(self) -> usize {
         match self {
             Self::Queued => 0,
             Self::Began => 1,
@@ -195,6 +221,11 @@ impl Measure {
             Self::Requeued => 13,
             Self::Received { is_encrypted } => 14 + usize::from(is_encrypted),
             Self::Sent { is_encrypted } => 16 + usize::from(is_encrypted),
+            Self::Messages => 18,
+            Self::Bytes => 19,
+            Self::Quarantined => 20,
+            Self::Opened => 21,
+            Self::Closed => 22,
         }
     }
 }
@@ -220,6 +251,11 @@ pub(super) const COLUMNS: &[(&str, u16)] = &[
     ("received_tls", 19),
     ("sent_plain", 19),
     ("sent_tls", 19),
+    ("messages", 19),
+    ("bytes", 19),
+    ("quarantined", 19),
+    ("opened", 19),
+    ("closed", 19),
 ];
 
 /// One number for each of the [`Measure`]s.

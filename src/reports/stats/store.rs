@@ -3,6 +3,7 @@
 //! Each change gives its row a new position, so another host can ask for the changes after the
 //! last one that it has.
 
+use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 
 use mxfleet_base::system::clock::wall_us;
@@ -12,7 +13,8 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags, params, params_from_iter};
 use serde::{Deserialize, Serialize};
 
-use super::row::{COLUMNS, Key, Period, ProcessCounts, Scope, Values};
+use super::mailboxes::{self, MailboxCount, MailboxDays};
+use super::row::{COLUMNS, Key, Measure, Period, ProcessCounts, Scope, Values};
 use crate::trace;
 
 /// The maximum number of rows sent or deleted at once. A response must not exceed 2 MiB.
@@ -29,6 +31,9 @@ pub struct Changes {
     pub position: u64,
     /// Whether this batch reaches the newest change.
     pub is_end: bool,
+    /// The changed rows of mailboxes, which take their positions from the same sequence.
+    #[serde(default)]
+    pub mailboxes: Vec<MailboxDays>,
 }
 
 /// An open statistics database.
@@ -36,7 +41,7 @@ pub(super) struct Store {
     db: Connection,
     /// A random ID for the rows that this process writes. Each start gets a new ID, so that no
     /// counts are overwritten after a disk rollback.
-    process: u32,
+    pub(super) process: u32,
     /// The sequence number of the last change. It starts at the current time, so it grows even if
     /// the file is lost.
     position: u64,
@@ -60,46 +65,53 @@ impl Store {
              UNIQUE (period, interval, scope, process)); \
              CREATE TABLE IF NOT EXISTS peer (host INTEGER PRIMARY KEY, position INTEGER);"
         ))?;
-        let last: u64 =
-            db.query_row("SELECT ifnull(max(position), 0) FROM counts", [], |row| row.get(0))?;
+        db.execute_batch(mailboxes::SCHEMA)?;
+        let last = "SELECT max((SELECT ifnull(max(position), 0) FROM counts), \
+                    (SELECT ifnull(max(position), 0) FROM mailbox))";
+        let last: u64 = db.query_row(last, [], |row| row.get(0))?;
         let process = u32::try_from(random_id() >> 97).unwrap_or_default(); // 31 bits remain
         Ok(Self { db, process, position: last.max(wall_us()) })
     }
 
-    /// Adds counts to the rows of this process.
-    pub(super) fn add(&mut self, all: impl Iterator<Item = (Key, Values)>) -> rusqlite::Result<()> {
-        let process = self.process;
-        self.write(
-            all.map(|(key, values)| ProcessCounts(key, process, values)),
-            Values::MAXIMUMS,
-            None,
-        )
+    /// Adds counts to the rows of this process, and deliveries to the rows of their mailboxes.
+    pub(super) fn add(
+        &mut self,
+        all: impl Iterator<Item = (Key, Values)>,
+        mailboxes: Vec<MailboxDays>,
+    ) -> rusqlite::Result<()> {
+        let mut rows = Vec::from_iter(all.map(|(key, it)| ProcessCounts(key, self.process, it)));
+        // The fleet's row shows that a day is complete, so it must reach other hosts last.
+        rows.sort_unstable_by_key(|ProcessCounts(Key(.., scope), ..)| {
+            (*scope == Scope::FLEET, *scope)
+        });
+        self.write(rows, mailboxes, Values::MAXIMUMS, None)
     }
 
-    /// Stores the changed rows of another host, except for expired rows.
+    /// Stores the changed rows of another host, except for expired rows. With `host`, they are the
+    /// next of its changes.
     pub(super) fn merge(
         &mut self,
-        host: HostId,
+        host: Option<HostId>,
         changes: &Changes,
         now: UnixTime,
     ) -> rusqlite::Result<()> {
-        let is_kept = |ProcessCounts(Key(period, at, _), ..): &ProcessCounts| {
-            at >= period.intervals(now).start()
-        };
-        let rows = changes.rows.iter().copied().filter(is_kept);
-        self.write(rows, Values::COUNT, Some((host, changes.position)))
+        let (mut rows, mut mailboxes) = (changes.rows.clone(), changes.mailboxes.clone());
+        rows.retain(|ProcessCounts(Key(period, at, _), ..)| *at >= period.first_kept(now));
+        mailboxes.retain(|row| row.is_kept(Period::Month.first_kept(now)));
+        self.write(rows, mailboxes, Values::COUNT, host.map(|host| (host, changes.position)))
     }
 
     /// Upserts `rows`: the first `maximums` values replace smaller ones, and the rest are added. An
     /// unchanged row keeps its position, so that it does not travel between hosts forever.
     fn write(
         &mut self,
-        rows: impl Iterator<Item = ProcessCounts>,
+        rows: Vec<ProcessCounts>,
+        mailboxes: Vec<MailboxDays>,
         maximums: usize,
         peer: Option<(HostId, u64)>,
     ) -> rusqlite::Result<()> {
-        let rows: Vec<ProcessCounts> = rows.collect();
         let transaction = self.db.transaction()?;
+        mailboxes::write(&transaction, mailboxes, &mut self.position)?;
         let width = widen(&transaction, &rows)?;
         let old: Vec<_> = COLUMNS[..width].iter().map(|(name, _)| format!("\"{name}\"")).collect();
         let new = old.iter().enumerate().map(|(index, name)| match index < maximums {
@@ -128,17 +140,17 @@ impl Store {
         transaction.commit()
     }
 
-    /// Returns the rows of `scope` in `period`: one for each interval and process that counted
+    /// Returns the rows of `scope`: one for each of the `intervals` and each process that counted
     /// mail.
     pub(super) fn read(
         &self,
         scope: Scope,
         period: Period,
-        now: UnixTime,
+        intervals: RangeInclusive<u64>,
     ) -> rusqlite::Result<Vec<ProcessCounts>> {
         let find = "SELECT * FROM counts WHERE period = ? AND interval = ? AND scope = ?";
         let (mut find, mut rows) = (self.db.prepare_cached(find)?, Vec::new());
-        for interval in period.intervals(now) {
+        for interval in intervals {
             for found in find.query_map(params![period as i64, interval, scope.0], decode_row)? {
                 rows.push(found?);
             }
@@ -146,20 +158,75 @@ impl Store {
         Ok(rows)
     }
 
-    /// Returns up to `ROWS_MAX` rows that changed after the position `after`.
+    /// Adds the `measures` that each scope has on `day` to its sum.
+    pub(super) fn add_day<'a>(
+        &mut self,
+        day: u64,
+        measures: &[Measure],
+        sums: impl Iterator<Item = (&'a Scope, &'a mut Values)>,
+    ) -> rusqlite::Result<()> {
+        // Without a transaction, each statement would lock the file anew.
+        let reading = self.db.transaction()?;
+        let width = widen(&reading, &[])?;
+        let present = Vec::from_iter(measures.iter().map(|it| it.index()).filter(|at| *at < width));
+        let columns =
+            String::from_iter(present.iter().map(|at| format!("\"{}\", ", COLUMNS[*at].0)));
+        let mut find = reading.prepare_cached(&format!(
+            "SELECT {columns}0 FROM counts WHERE (period, interval, scope) = ({}, ?, ?)",
+            Period::Month as i64
+        ))?;
+        for (scope, sum) in sums {
+            let mut rows = find.query(params![day, scope.0])?;
+            while let Some(row) = rows.next()? {
+                for (column, at) in present.iter().enumerate() {
+                    sum.0[*at] = sum.0[*at].saturating_add(row.get(column)?);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn count_mailboxes(
+        &mut self,
+        domains: &[Scope],
+        days: &Range<u64>,
+    ) -> rusqlite::Result<Vec<MailboxCount>> {
+        let reading = self.db.transaction()?;
+        domains.iter().map(|domain| mailboxes::count(&reading, *domain, days)).collect()
+    }
+
+    pub(super) fn erase_mailboxes(&self, hashes: &[i64]) -> rusqlite::Result<usize> {
+        mailboxes::erase(&self.db, hashes)
+    }
+
+    /// Returns up to `ROWS_MAX` rows of each table that changed after the position `after`.
     pub(super) fn changes(&self, after: u64) -> rusqlite::Result<Changes> {
         // A position beyond the newest comes from a lost database whose clock was ahead, so all
         // rows are sent again.
-        let position = if after > self.position { 0 } else { after };
+        let after = if after > self.position { 0 } else { after };
         let find = "SELECT * FROM counts WHERE position > ? ORDER BY position LIMIT ?";
         let mut find = self.db.prepare_cached(find)?;
-        let mut found = find.query(params![position, ROWS_MAX])?;
-        let mut changes = Changes { position, ..Changes::default() };
-        while let Some(one) = found.next()? {
-            changes.rows.push(decode_row(one)?);
-            changes.position = one.get(0)?;
-        }
-        Ok(Changes { is_end: changes.rows.len() < ROWS_MAX, ..changes })
+        let rows =
+            find.query_map(params![after, ROWS_MAX], |row| Ok((row.get(0)?, decode_row(row)?)))?;
+        let rows: Vec<(u64, ProcessCounts)> = rows.collect::<Result<_, _>>()?;
+        let mailboxes = mailboxes::changes(&self.db, after, ROWS_MAX)?;
+
+        // The batch ends where the first of the two lists is cut.
+        let cuts =
+            [rows.get(ROWS_MAX - 1).map(|it| it.0), mailboxes.get(ROWS_MAX - 1).map(|it| it.0)];
+        let cut = cuts.into_iter().flatten().min();
+        let last = rows.last().map(|it| it.0).max(mailboxes.last().map(|it| it.0));
+        let position = cut.or(last).unwrap_or(after);
+        let (rows, mailboxes) = (up_to(rows, position), up_to(mailboxes, position));
+        Ok(Changes { rows, position, is_end: cut.is_none(), mailboxes })
+    }
+
+    /// Returns one batch with the newest changes.
+    pub(super) fn latest(&self) -> rusqlite::Result<Changes> {
+        let find = "SELECT min(position) FROM (SELECT position FROM counts UNION ALL \
+                    SELECT position FROM mailbox ORDER BY position DESC LIMIT ?)";
+        let first: Option<u64> = self.db.query_row(find, [ROWS_MAX], |row| row.get(0))?;
+        self.changes(first.unwrap_or_default().saturating_sub(1))
     }
 
     /// Returns the position up to which the changes of `host` are stored here, or 0 if none are.
@@ -168,16 +235,21 @@ impl Store {
         self.db.query_row(find, [host], |row| row.get(0))
     }
 
-    /// Deletes a batch of rows that are too old for any graph. Returns whether more may be left.
+    /// Deletes a batch of rows that are too old. Returns whether more may be left.
     pub(super) fn expire(&self, now: UnixTime) -> rusqlite::Result<bool> {
         let delete = "DELETE FROM counts WHERE position IN \
                       (SELECT position FROM counts WHERE period = ? AND interval < ? LIMIT ?)";
-        Period::ALL.into_iter().try_fold(false, |has_more, period| {
-            let first = *period.intervals(now).start();
+        let mailboxes = mailboxes::expire(&self.db, Period::Month.first_kept(now), ROWS_MAX)?;
+        Period::ALL.into_iter().try_fold(mailboxes == ROWS_MAX, |has_more, period| {
+            let first = period.first_kept(now);
             let deleted = self.db.execute(delete, params![period as i64, first, ROWS_MAX])?;
             Ok(has_more || deleted == ROWS_MAX)
         })
     }
+}
+
+fn up_to<T>(rows: Vec<(u64, T)>, last: u64) -> Vec<T> {
+    rows.into_iter().filter(|(position, _)| *position <= last).map(|(_, row)| row).collect()
 }
 
 /// Adds the columns that `rows` need, and returns the number of value columns. A column is not added
@@ -206,29 +278,29 @@ fn decode_row(found: &rusqlite::Row<'_>) -> rusqlite::Result<ProcessCounts> {
 
 #[cfg(test)]
 mod tests {
-    use mxfleet_util::duration::HOUR;
+    use mxfleet_util::duration::{DAY, HOUR, days};
 
-    use super::super::row::Measure;
     use super::*;
 
     const NOW: UnixTime = UnixTime::from_ms(3_600_000_000);
     const KEY: Key = Key(Period::Day, 1000, Scope::FLEET);
 
     fn count(store: &mut Store, measure: Measure, value: u64) {
-        store.add([(KEY, Values::of(measure, value))].into_iter()).unwrap();
+        store.add([(KEY, Values::of(measure, value))].into_iter(), Vec::new()).unwrap();
     }
 
     fn total(store: &Store, measure: Measure) -> u64 {
         let mut sum = Values::default();
-        store.read(Scope::FLEET, Period::Day, NOW).unwrap().iter().for_each(|r| sum.add(&r.2));
+        let rows = store.read(Scope::FLEET, Period::Day, Period::Day.intervals(NOW)).unwrap();
+        rows.iter().for_each(|row| sum.add(&row.2));
         sum.get(measure)
     }
 
     /// Returns the number of rows that were sent.
     fn copy(from: &Store, to: &mut Store) -> usize {
         let changes = from.changes(to.position_of(1).unwrap()).unwrap();
-        to.merge(1, &changes, NOW).unwrap();
-        changes.rows.len()
+        to.merge(Some(1), &changes, NOW).unwrap();
+        changes.rows.len() + changes.mailboxes.len()
     }
 
     #[test]
@@ -277,6 +349,57 @@ mod tests {
         assert_eq!(serde_json::from_str::<Values>("[0,0,0,3]").unwrap(), values);
     }
 
+    fn deliver(store: &mut Store, users: Range<usize>, day: u64) {
+        let row = |user| MailboxDays::new(Scope(1), &format!("u{user}@acme.test"), day);
+        let counts = (Key(Period::Month, day, Scope(1)), Values::of(Measure::Accepted, 1));
+        store.add([counts].into_iter(), users.map(row).collect()).unwrap();
+    }
+
+    fn mailboxes(store: &mut Store, days: Range<u64>) -> u64 {
+        store.count_mailboxes(&[Scope(1)], &days).unwrap()[0].count
+    }
+
+    #[test]
+    fn a_mailbox_counts_once_in_any_range_of_days_and_on_any_number_of_hosts() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |name| Store::open(&dir.path().join(name)).unwrap();
+        let (mut one, mut two) = (open("one"), open("two"));
+        deliver(&mut one, 0..5000, 62);
+        deliver(&mut one, 4990..5010, 63);
+        deliver(&mut two, 0..3, 61);
+        deliver(&mut two, 6000..6001, 64);
+        assert_eq!([(); 3].map(|()| copy(&one, &mut two)), [ROWS_MAX, 1022, 0]);
+        let ranges = [0..61, 61..62, 62..63, 63..64, 62..64, 0..400];
+        assert_eq!(ranges.map(|days| mailboxes(&mut two, days)), [0, 3, 5000, 20, 5010, 5011]);
+        assert_eq!(two.erase_mailboxes(&[mailboxes::hash("u4999@acme.test")]).unwrap(), 2);
+        assert_eq!(mailboxes(&mut two, 0..400), 5010);
+    }
+
+    #[test]
+    fn a_domain_that_accepts_every_address_has_a_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = Store::open(&dir.path().join("one")).unwrap();
+        let fill = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ?) \
+                    INSERT INTO mailbox SELECT i, 0, 1, i, 1 FROM n";
+        store.db.execute(fill, [mailboxes::MAILBOXES_MAX]).unwrap();
+        deliver(&mut store, 0..9, 1);
+        let found = store.count_mailboxes(&[Scope(1), Scope(2)], &(1..2)).unwrap();
+        assert_eq!(found, [MailboxCount { count: 0, is_cut: true }, MailboxCount::default()]);
+    }
+
+    #[test]
+    fn the_rows_of_a_day_stay_for_400_days() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = Store::open(&dir.path().join("one")).unwrap();
+        let day = UnixTime::from_periods(62, DAY);
+        deliver(&mut store, 0..1, 62);
+        for (age, rows) in [(400, 1), (401, 0)] {
+            store.expire(day + days(age)).unwrap();
+            let left = store.latest().unwrap();
+            assert_eq!((left.rows.len(), left.mailboxes.len()), (rows, rows));
+        }
+    }
+
     #[test]
     fn a_row_expires_when_no_graph_shows_it() {
         let dir = tempfile::tempdir().unwrap();
@@ -286,7 +409,7 @@ mod tests {
         let changes = store.changes(0).unwrap();
         assert_eq!(changes.rows.len(), 1);
         store.expire(NOW + 24 * HOUR).unwrap();
-        store.merge(2, &changes, NOW + 24 * HOUR).unwrap();
+        store.merge(Some(2), &changes, NOW + 24 * HOUR).unwrap();
         assert_eq!(store.changes(0).unwrap().rows, []);
     }
 }

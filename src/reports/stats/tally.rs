@@ -1,20 +1,21 @@
 //! Counts the events of the delivery log in memory, until they are written.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mxfleet_base::smtp::address::domain_to_ascii;
-use mxfleet_base::smtp::{Envelope, Recipient};
+use mxfleet_base::smtp::{Address, Recipient};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::{
     Acceptance, Attempt, EarlierResult, Observer, Rejection, Status,
 };
 use mxfleet_state::{OwnerId, State, StateView, domain_of};
 use mxfleet_util::UnixTime;
-use mxfleet_util::duration::MINUTE;
+use mxfleet_util::duration::{DAY, MINUTE};
 use parking_lot::Mutex;
 
+use super::mailboxes::MailboxDays;
 use super::row::{Measure, Reason, Scope, Values};
 
 /// The number of separately locked tables. Threads share a table only if they outnumber the tables.
@@ -24,7 +25,16 @@ const SHARDS: usize = 16;
 struct Entry {
     owner: OwnerId,
     minute: UnixTime,
+    counts: Counts,
+}
+
+#[derive(Default, PartialEq)]
+struct Counts {
     values: Values,
+    /// The messages that have counted for the customer under another of its domains.
+    repeated: Values,
+    /// The addresses to which mail was delivered.
+    mailboxes: Vec<Address>,
 }
 
 /// The in-memory counters of mail since the last flush of the statistics.
@@ -49,9 +59,13 @@ impl Tally {
         self.add(row, wall_time(), Values::of(measure, 1));
     }
 
-    /// Adds `values` to the minute of `at`, for the domain and owner in `row`. Allocates only if this
-    /// thread's table has no such entry yet.
     fn add(&self, row: Option<(&str, OwnerId)>, at: UnixTime, values: Values) {
+        self.change(row, at, |counts| counts.values.add(&values));
+    }
+
+    /// Changes the counts of the minute of `at`, for the domain and owner in `row`. Allocates only if
+    /// this thread's table has no such entry yet.
+    fn change(&self, row: Option<(&str, OwnerId)>, at: UnixTime, change: impl FnOnce(&mut Counts)) {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static TABLE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS);
         let (name, owner) = row.unwrap_or_default();
@@ -59,33 +73,73 @@ impl Tally {
         let mut table = self.tables[TABLE.with(|index| *index)].lock();
         let last = table.get_mut(name).and_then(|entries| entries.last_mut());
         match last.filter(|last| last.minute == minute && last.owner == owner) {
-            Some(last) => last.values.add(&values),
+            Some(last) => change(&mut last.counts),
             None => {
-                let entry = Entry { owner, minute, values };
+                let mut entry = Entry { owner, minute, counts: Counts::default() };
+                change(&mut entry.counts);
                 table.entry(name.to_owned()).or_default().push(entry);
             }
         }
     }
 
     /// Resets all counts, and passes each to `add` with its scope and the start of its minute.
-    pub(super) fn take(&self, mut add: impl FnMut(Scope, UnixTime, &Values)) {
+    /// Returns the mailboxes that have received mail.
+    pub(super) fn take(
+        &self,
+        mut add: impl FnMut(Scope, UnixTime, &Values),
+    ) -> HashSet<MailboxDays> {
         let mut taken = Vec::new();
         for table in &self.tables {
             table.lock().retain(|name, entries| {
-                entries.retain(|entry| entry.values != Values::default());
-                for Entry { owner, minute, values } in entries.iter_mut() {
-                    taken.push((name.clone(), *owner, *minute, std::mem::take(values)));
+                entries.retain(|entry| entry.counts != Counts::default());
+                for Entry { owner, minute, counts } in entries.iter_mut() {
+                    taken.push((name.clone(), *owner, *minute, std::mem::take(counts)));
                 }
                 !entries.is_empty()
             });
         }
-        let host = self.view.node_id().map(Scope::of_host);
-        for (name, owner, minute, values) in taken {
+        let (host, state) = (self.view.node_id().map(Scope::of_host), self.view.state());
+        let mut all_mailboxes = HashSet::new();
+        for (name, owner, minute, Counts { mut values, repeated, mailboxes }) in taken {
             host.into_iter().chain([Scope::FLEET]).for_each(|scope| add(scope, minute, &values));
-            if !name.is_empty() {
-                add(Scope::of(owner, None), minute, &values);
-                add(Scope::of(owner, Some(&name)), minute, &values);
+            if name.is_empty() {
+                continue;
             }
+            let domain = Scope::of(owner, Some(&name));
+            add(Scope::of(owner, None), minute, &values);
+            values.add(&repeated);
+            add(domain, minute, &values);
+            for address in HashSet::<&str>::from_iter(mailboxes.iter().map(Address::as_str)) {
+                let mailbox = state.canonical_mailbox(address);
+                all_mailboxes.insert(MailboxDays::new(domain, &mailbox, minute.periods(DAY)));
+            }
+        }
+        all_mailboxes
+    }
+
+    /// Counts the recipients of a message, and the message once for each domain and customer.
+    fn count_message(&self, Acceptance { envelope, bytes, .. }: &Acceptance<'_>) {
+        let (state, now) = (self.view.state(), wall_time());
+        let mut recipient = Values::of(Measure::Accepted, 1);
+        recipient
+            .add(&Values::of(Measure::Received { is_encrypted: envelope.origin.tls.is_some() }, 1));
+        let mut message = Values::of(Measure::Messages, 1);
+        message.add(&Values::of(Measure::Bytes, *bytes));
+
+        let mut counted = Vec::<Option<(&str, OwnerId)>>::new();
+        for to in &envelope.recipients {
+            let row = counted_domain(&state, to);
+            let is_new_domain = !counted.contains(&row);
+            let is_new_owner = counted.iter().all(|other| other.unzip().1 != row.unzip().1);
+            self.change(row, now, |counts| {
+                counts.values.add(&recipient);
+                if is_new_owner {
+                    counts.values.add(&message);
+                } else if is_new_domain {
+                    counts.repeated.add(&message);
+                }
+            });
+            counted.extend(is_new_domain.then_some(row));
         }
     }
 }
@@ -97,21 +151,19 @@ fn counted_domain<'a>(state: &'a State, to: &'a Recipient) -> Option<(&'a str, O
     Some((alias.map_or(to.domain_or_wildcard(), |alias| &alias.name), to.owner?))
 }
 
-/// Returns what one accepted recipient of a message counts.
-fn received(envelope: &Envelope) -> Values {
-    let mut values = Values::of(Measure::Accepted, 1);
-    values.add(&Values::of(Measure::Received { is_encrypted: envelope.origin.tls.is_some() }, 1));
-    values
-}
-
 impl Observer for Tally {
     fn accepted(&self, acceptance: &Acceptance<'_>) {
         if !acceptance.envelope.is_generated() && acceptance.envelope.requeued_from.is_none() {
-            let (state, values) = (self.view.state(), received(acceptance.envelope));
-            for to in &acceptance.envelope.recipients {
-                self.add(counted_domain(&state, to), wall_time(), values);
-            }
+            self.count_message(acceptance);
         }
+    }
+
+    fn quarantined(&self, to: &Recipient) {
+        self.count(counted_domain(&self.view.state(), to), Measure::Quarantined);
+    }
+
+    fn released(&self, acceptance: &Acceptance<'_>) {
+        self.count_message(acceptance);
     }
 
     /// Ignores a transferred message, because the previous host has counted it and its results.
@@ -124,7 +176,7 @@ impl Observer for Tally {
         let (mut values, at) = match attempt.status {
             // Kept mail was counted when it failed.
             Status::Deferred | Status::Discarded => return,
-            Status::Requeued if is_release => (received(envelope), now),
+            Status::Requeued if is_release => return,
             Status::Requeued => (one(Measure::Requeued), attempt.failed_at.unwrap_or(now).min(now)),
             Status::Sent => (one(Measure::Delivered), now),
             Status::Bounced | Status::Failed => (one(Measure::Failed), now),
@@ -138,6 +190,11 @@ impl Observer for Tally {
         }
         let (to, state) = (envelope.recipients.get(attempt.recipient as usize), self.view.state());
         self.add(to.and_then(|to| counted_domain(&state, to)), at, values);
+        // A mailbox counts under its own domain, also if an alias has led to it.
+        if let Some(to) = to.filter(|_| attempt.status == Status::Sent) {
+            let row = to.owner.map(|owner| (to.domain_or_wildcard(), owner));
+            self.change(row, at, |counts| counts.mailboxes.push(to.address.clone()));
+        }
     }
 
     fn counted(&self, rejection: &Rejection<'_>) {

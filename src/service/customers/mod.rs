@@ -4,3 +4,4 @@ pub mod announcement;
 pub mod links;
 pub mod mail;
 pub mod onboarding;
+pub mod report;

@@ -5,6 +5,7 @@
 
 mod assets;
 mod chart;
+mod csv_file;
 mod flash;
 mod form;
 pub(crate) mod health;
@@ -26,6 +27,7 @@ mod traffic;
 pub use assets::Logo;
 pub(crate) use assets::assets;
 pub(crate) use chart::{Bar, Chart, Series};
+pub(crate) use csv_file::csv_file;
 pub(crate) use flash::{Flash, clear_flash, cookie};
 pub(crate) use form::{Field, FormRejection, framework_error, read_form, read_long_form};
 pub(crate) use layout::{

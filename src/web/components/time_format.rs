@@ -3,18 +3,13 @@
 use std::time::Duration;
 
 use mxfleet_base::system::clock::timestamp;
-pub(crate) use mxfleet_base::system::clock::{format_exact_time, format_time};
+pub(crate) use mxfleet_base::system::clock::{format_day as day, format_exact_time, format_time};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::round_duration;
 
 /// Formats a time for programs: RFC 3339, in whole seconds.
 pub(crate) fn rfc3339(at: UnixTime) -> String {
     timestamp(at).strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
-}
-
-/// Formats the date of `at`, such as `2010-04-28`.
-pub(crate) fn day(at: UnixTime) -> String {
-    timestamp(at).strftime("%Y-%m-%d").to_string()
 }
 
 /// Formats the month of `at`, such as `April 2010`.

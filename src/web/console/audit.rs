@@ -2,13 +2,10 @@
 
 use axum::Router;
 use axum::extract::Query;
-use axum::http::header;
-use axum::response::IntoResponse as _;
 use axum::routing::get;
 use maud::{Markup, html};
 use mxfleet_admin::audit::{AuditCall, parse_kind};
 use mxfleet_admin::pages::{AuditView, PageCall};
-use mxfleet_admin::protocol::ApiError;
 use mxfleet_admin::{Answer, run_blocking};
 use mxfleet_base::system::clock::timestamp;
 use mxfleet_state::AuditKind;
@@ -18,7 +15,7 @@ use serde::Deserialize;
 use super::session::Session;
 use super::{Console, ErrorPage, PageResult, page};
 use crate::components::{
-    Field, Level, Table, TableQuery, exact_time, heading, percent_encode, status,
+    Field, Level, Table, TableQuery, csv_file, exact_time, heading, percent_encode, status,
 };
 use crate::shared::Visit as _;
 
@@ -50,15 +47,12 @@ async fn download(
     Query(listing): Query<TableQuery>,
     Query(of): Query<KindFilter>,
 ) -> PageResult {
+    let header = ["id", "at", "kind", "actor", "host", "what", "refused", "before"];
     let file = read(&session, move |log| {
-        let entries = log.find(&audit_call(&listing, &of))?;
-        to_csv(&entries).map_err(|error| ApiError::unavailable(error.to_string()))
+        let rows = log.find(&audit_call(&listing, &of))?.into_iter().map(cells);
+        csv_file("audit.csv", [header.map(str::to_owned).to_vec()].into_iter().chain(rows))
     });
-    let headers = [
-        (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
-        (header::CONTENT_DISPOSITION, "attachment; filename=\"audit.csv\""),
-    ];
-    Ok((headers, file.await?).into_response())
+    file.await
 }
 
 /// Runs `work` on the audit log in a blocking thread.
@@ -121,42 +115,9 @@ fn render(log: &AuditView, listing: TableQuery, of: &KindFilter) -> Answer<Marku
     })
 }
 
-fn to_csv(entries: &[&AuditEntry]) -> std::io::Result<Vec<u8>> {
-    let mut file = csv::Writer::from_writer(Vec::new());
-    file.write_record(["id", "at", "kind", "actor", "host", "what", "refused", "before"])?;
-    for AuditEntry { id, kind, record } in entries {
-        let AuditRecord { at, actor, host, what, refused, before, .. } = record.clone();
-        let at = format!("{:.3}", timestamp(at));
-        let [host, refused, before] = [host, refused, before].map(Option::unwrap_or_default);
-        let cells =
-            [id.to_string(), at, kind.as_str().to_owned(), actor, host, what, refused, before];
-        file.write_record(cells.map(|cell| escape_formulas(&cell)))?;
-    }
-    file.into_inner().map_err(csv::IntoInnerError::into_error)
-}
-
-/// Escapes `cell` so that a spreadsheet does not run it as a formula. Text after a semicolon is
-/// escaped too, because many spreadsheets split cells there.
-fn escape_formulas(cell: &str) -> String {
-    let mut text = String::with_capacity(cell.len());
-    let mut is_start = true;
-    for character in cell.chars() {
-        if is_start && matches!(character, '=' | '+' | '-' | '@') {
-            text.push('\'');
-        }
-        is_start = matches!(character, ';' | '\t' | '\r' | '\n') || is_start && character == '"';
-        text.push(character);
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_cell_is_a_formula() {
-        assert_eq!(escape_formulas("=1+1"), "'=1+1");
-        assert_eq!(escape_formulas("trace --to a@b;=1+1"), "trace --to a@b;'=1+1");
-    }
+fn cells(AuditEntry { id, kind, record }: &AuditEntry) -> Vec<String> {
+    let AuditRecord { at, actor, host, what, refused, before, .. } = record.clone();
+    let at = format!("{:.3}", timestamp(at));
+    let [host, refused, before] = [host, refused, before].map(Option::unwrap_or_default);
+    vec![id.to_string(), at, kind.as_str().to_owned(), actor, host, what, refused, before]
 }

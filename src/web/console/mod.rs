@@ -7,6 +7,7 @@
 mod api;
 mod attention;
 mod audit;
+mod billing;
 mod causes;
 mod customers;
 mod domain_search;
@@ -101,6 +102,7 @@ impl Console {
             .merge(messages::router())
             .merge(queue::router())
             .merge(customers::router())
+            .merge(billing::router())
             .merge(domains::router())
             .merge(notices::router())
             .merge(recipients::router())

@@ -18,8 +18,8 @@ use serde::Deserialize;
 use super::{ErrorPage, PageResult, Visit, failures, results};
 use crate::components::mail::{FAILURES_TAB, sender_label};
 use crate::components::{
-    Field, Level, Table, alert, hidden_fields, incomplete_alert, number, pluralize, post_button,
-    post_form, readable, reply, time as moment, url,
+    Field, Level, Table, alert, empty_state, hidden_fields, incomplete_alert, number, pluralize,
+    post_button, post_form, readable, reply, time as moment, url,
 };
 
 /// The values of `not_bounced`, with their labels.
@@ -34,6 +34,8 @@ pub(super) struct KeptForm {
     since: String,
     not_bounced: String,
     page: String,
+    /// The queue ID of the only message to show, to which a report links.
+    message: String,
     /// Whether to ask for the confirmation to deliver all mail of the search again.
     all: bool,
     /// The queue ID, if the button of one message was pressed, and the `recipient` of its row.
@@ -73,6 +75,20 @@ impl Found {
         Field::new(name, label, value).error(error.map(String::as_str))
     }
 
+    /// Renders the `list` with one message, and a link with `label` to the whole list at `path`.
+    pub(super) fn render_one(
+        &self,
+        path: &str,
+        label: &str,
+        list: impl FnOnce(&KeptSummary) -> Markup,
+    ) -> Markup {
+        let gone = "This message has been sent on its way, or is no longer kept.";
+        html! {
+            (self.render(path, |kept| if kept.messages == 0 { empty_state(gone) } else { list(kept) }))
+            p { a href=(path) { (label) } }
+        }
+    }
+
     /// Renders the `list` of this page, with links to the other pages of the search at `search`.
     pub(super) fn render(&self, search: &str, list: impl FnOnce(&KeptSummary) -> Markup) -> Markup {
         let FromHosts { result: kept, problems } = match &self.0 {
@@ -97,9 +113,15 @@ impl Found {
 }
 
 impl KeptForm {
-    fn fields(&self) -> [(&str, &str); 4] {
-        let Self { from, to, since, not_bounced, .. } = self;
-        [("from", from), ("to", to), ("since", since), ("not_bounced", not_bounced)]
+    fn fields(&self) -> [(&str, &str); 5] {
+        let Self { from, to, since, not_bounced, message, .. } = self;
+        [
+            ("from", from),
+            ("to", to),
+            ("since", since),
+            ("not_bounced", not_bounced),
+            ("message", message),
+        ]
     }
 
     fn is_search(&self) -> bool {
@@ -112,6 +134,7 @@ impl KeptForm {
             to: filled(&self.to),
             since: past("since", &self.since)?,
             not_bounced: self.not_bounced == "true",
+            message: filled(&self.message),
             ..Conditions::kept()
         })
     }
@@ -129,11 +152,15 @@ impl KeptForm {
 
     fn render(&self, visit: &impl Visit, path: &str, found: &Found) -> Markup {
         let lifetime = visit.settings().get(settings::queue::KEEP_FAILED);
+        if !self.message.is_empty() {
+            return found
+                .render_one(path, "Open all failed mail", |kept| self.list(visit, path, kept));
+        }
         html! {
             p .aside {
                 "This mail could not be delivered."
                 @if let Some(time) = round_duration(lifetime) {
-                    " We keep it for up to " (time) ", or longer if it expired during an outage. \
+                    " We keep it for up to " (time) ", or longer for an outage or a report by mail. \
                     If the server rejected it by mistake, fix that first, and then deliver it again."
                 }
                 " Senders that passed SPF or DKIM got a bounce, and may have sent it again."

@@ -38,6 +38,8 @@ pub(super) struct QuarantineForm {
     since: String,
     until: String,
     page: String,
+    /// The queue ID of the only message to show, to which a report links.
+    message: String,
     /// The queue ID of one message to release, and the `recipient` who gets it.
     id: String,
     recipient: String,
@@ -63,7 +65,7 @@ fn path(visit: &impl Visit) -> String {
 
 impl QuarantineForm {
     /// Returns the fields of the search, and then its page.
-    fn fields(&self) -> [(&str, &str); 7] {
+    fn fields(&self) -> [(&str, &str); 8] {
         [
             ("from", &self.from),
             ("to", &self.to),
@@ -71,6 +73,7 @@ impl QuarantineForm {
             ("day", &self.day),
             ("since", &self.since),
             ("until", &self.until),
+            ("message", &self.message),
             ("page", &self.page),
         ]
     }
@@ -84,6 +87,7 @@ impl QuarantineForm {
             since: past("day", &self.since)?.or(in_utc),
             until: past("day", &self.until)?.or(in_utc.map(|start| start + DAY)),
             page: filled(&self.page),
+            message: filled(&self.message),
             ..Conditions::quarantine()
         })
     }
@@ -102,11 +106,15 @@ impl QuarantineForm {
     fn render(&self, visit: &impl Visit, found: &Found) -> Markup {
         let (path, [search @ .., _]) = (path(visit), self.fields());
         let lifetime = visit.settings().get(settings::queue::KEEP_FAILED);
+        if !self.message.is_empty() {
+            return found
+                .render_one(&path, "Open the whole quarantine", |kept| self.list(visit, kept));
+        }
         html! {
             p .aside {
                 "We rejected this mail as spam or malware, or because of a rule. A real sender got \
                 a bounce, and may have sent it again."
-                @if let Some(time) = round_duration(lifetime) { " We keep it for up to " (time) "." }
+                @if let Some(time) = round_duration(lifetime) { " We keep it for up to " (time) ", or longer for a report by mail." }
                 " Mail that we turned away before it was sent to us, as for an unknown recipient, \
                 is only in the " a href={ (visit.base()) "/mail?result=rejected" } { "mail search" } "."
             }

@@ -20,6 +20,7 @@ mod test_message;
 #[cfg(test)]
 mod tests;
 mod unblock;
+mod unsubscribe;
 mod visit;
 
 use std::sync::Arc;
@@ -100,6 +101,11 @@ pub(super) fn router() -> Router<SiteState> {
         .route(
             "/customer/{secret}/mailboxes",
             post(changes::move_mailboxes).get(redirect_to_overview),
+        )
+        .route("/customer/{secret}/report", post(changes::set_report).get(redirect_to_overview))
+        .route(
+            "/unsubscribe/{customer}/{token}",
+            get(unsubscribe::handle).post(unsubscribe::handle),
         )
         .route("/customer/{secret}/end", post(revoke_link).get(confirm_revocation))
         .route("/customer/{secret}/support", get(show_support))

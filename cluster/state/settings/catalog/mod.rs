@@ -25,7 +25,7 @@ use super::dns_lists::DnsList;
 use super::unknown_domain::UnknownDomain;
 use super::{
     AuthenticatedMail, BlockScope, CopyRule, FilterFailure, FilterMode, Key, NonCustomerBounces,
-    Phrases, QuarantineMode, Rate, Setting, SettingKind, TlsaMode,
+    Phrases, QuarantineMode, Rate, ReportFrequency, Setting, SettingKind, TlsaMode,
 };
 use crate::{Route, Size};
 

@@ -24,7 +24,7 @@ super::settings! {
         }
     }
 
-    /// Settings for customers' storage budgets and login links.
+    /// Settings for customers' storage budgets, login links and reports.
     customer {
         BUDGET_MIB: u64 {
             name: "customer.budget_mib", default: "64",
@@ -41,6 +41,15 @@ super::settings! {
             about: "how long a login link to the customer page is valid",
             caution: "too low: the link expires before the customer reads the mail; too high: a \
                       leaked link is valid for longer",
+        }
+        REPORT: ReportFrequency {
+            name: "customer.report", default: "off",
+            kind: SettingKind::Choice(ReportFrequency::WORDS),
+            about: "how often customers get a report of their quarantined and failed mail, unless \
+                    they have chosen otherwise",
+            caution: "`daily` and `weekly`: the mail in a report is kept until three days after it, \
+                      even beyond queue.keep_failed; its links need site.url",
+            since: 19,
         }
     }
 

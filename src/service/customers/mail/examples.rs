@@ -1,12 +1,13 @@
 //! Example variables, for testing templates and for previews that have no real data.
 
 use mxfleet_state::incidents::ProblemKind;
+use mxfleet_state::settings::ReportFrequency;
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::DAY;
 
 use super::variables::{
-    DomainRecords, HostAddress, Incident, Incidents, KindVariables, Migration, MxVariables, Time,
-    Variables,
+    Blacklisted, DomainRecords, HostAddress, Incident, Incidents, KindVariables, Migration,
+    MxVariables, Problem, Report, ReportedMail, Time, Totals, Variables,
 };
 use super::{Draft, NotificationKind};
 
@@ -52,6 +53,41 @@ pub fn example(kind: NotificationKind, domain: &str) -> KindVariables {
         | NotificationKind::MigrationCanceled
         | NotificationKind::MigrationEnded
         | NotificationKind::MigrationReminder => KindVariables::Migration(migration(domain)),
+        NotificationKind::Report => KindVariables::Report(Box::new(report(domain))),
+    }
+}
+
+fn report(domain: &str) -> Report {
+    let (address, link) = (format!("jane@{domain}"), LINK.to_owned());
+    let mail = ReportedMail {
+        sender: "billing@shop.example".to_owned(),
+        subject: "Your invoice".to_owned(),
+        recipient: address.clone(),
+        at: EXAMPLE_TIME,
+        reason: "550 5.7.1 rejected".to_owned(),
+        score: Some(15.2),
+        link: link.clone(),
+    };
+    let domain = domain.to_owned();
+    Report {
+        frequency: ReportFrequency::Daily,
+        first_day: EXAMPLE_TIME,
+        last_day: EXAMPLE_TIME,
+        totals: Totals::default(),
+        is_partial: true,
+        problems: vec![Problem { domain, problem: "mx_wrong", details: "", link: link.clone() }],
+        more_problems: 1,
+        quarantined: vec![mail.clone()],
+        more_quarantined: 1,
+        malware: 1,
+        failed: vec![mail],
+        more_failed: 1,
+        blacklisted: vec![Blacklisted { address, link: link.clone() }],
+        more_blacklisted: 1,
+        kept_until: EXAMPLE_TIME,
+        unsubscribe: link.clone(),
+        link,
+        ends: EXAMPLE_TIME,
     }
 }
 

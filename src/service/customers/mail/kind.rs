@@ -20,6 +20,7 @@ pub enum NotificationKind {
     MigrationCanceled,
     MigrationEnded,
     MigrationReminder,
+    Report,
 }
 
 /// Concatenates the given template files and `closing.txt` into a built-in template.
@@ -54,6 +55,7 @@ impl NotificationKind {
             Self::MigrationCanceled => "the migration is canceled",
             Self::MigrationEnded => "the customer is resumed after the migration",
             Self::MigrationReminder => "a migration ends in a week, or you run `migration remind`",
+            Self::Report => "a day or a week is over, if the customer has chosen reports",
         }
     }
 
@@ -64,6 +66,7 @@ impl NotificationKind {
             Self::Incident => template!("incident"),
             Self::IncidentEnded => template!("incident-ended"),
             Self::LoginLink => template!("login-link"),
+            Self::Report => template!("report"),
             Self::Migration => template!("migration", "deadline", "records", "mta-sts"),
             Self::MigrationCanceled => template!("migration-canceled"),
             Self::MigrationEnded => template!("migration-ended", "records", "mta-sts"),

@@ -2,12 +2,15 @@
 
 mod examples;
 mod files;
+mod html;
 mod kind;
 mod notification;
 mod template;
 #[cfg(test)]
 mod tests;
 pub(crate) mod variables;
+
+use std::collections::BTreeSet;
 
 use mxfleet_base::smtp::{Address, Envelope};
 use mxfleet_base::system::clock::{wall_time, wall_us};
@@ -113,7 +116,14 @@ impl Draft {
     /// Renders the notification with the text `template`.
     fn fill(&self, template: &str) -> Result<Notification, TemplateError> {
         let (subject, body) = template::fill(template, &self.variables)?;
-        Ok(Notification { subject, id: self.id.clone(), body })
+        let mut notification =
+            Notification { subject, id: self.id.clone(), body, ..Default::default() };
+        if let Variables { facts: KindVariables::Report(report), site_url, .. } = &self.variables {
+            let Notification { subject, body, .. } = &notification;
+            notification.html = Some(html::render(subject, body, site_url));
+            notification.unsubscribe = Some(report.unsubscribe.clone()).filter(|it| !it.is_empty());
+        }
+        Ok(notification)
     }
 }
 
@@ -168,9 +178,10 @@ impl Mailer {
         message.push(&text).await?;
         let customer = draft.map(|draft| state.customers().owner(&draft.variables.customer_id));
         let migration = draft.and_then(|draft| draft.migration.clone()).map(Box::new);
-        let envelope =
+        let mut envelope =
             Envelope::for_generated(to, &self.hostname, wall_us(), text.is_ascii(), smtputf8)
                 .with_owners(state, customer);
+        envelope.origin.message_id = Some(format!("<{}>", notification.id));
         let queued =
             message.commit(Envelope { is_notification: true, migration, ..envelope }).await?;
         self.deliveries.accept(queued);
@@ -189,6 +200,15 @@ impl Mailer {
             return Err(MailError::Off);
         }
         self.sender(state).map(drop)
+    }
+
+    /// Returns the domains that the Message-ID of a notification can have, whichever host has sent it.
+    pub fn id_domains(&self, state: &State) -> BTreeSet<String> {
+        let address = state.settings().service_address();
+        match state.settings().get(settings::mx::ZONE).or(address.as_deref().map(domain_of)) {
+            Some(domain) => [domain.to_owned()].into(),
+            None => state.hosts().iter().map(|host| host.outbound.hostname.clone()).collect(),
+        }
     }
 
     /// Returns the sender of notifications: the service's address, or else `postmaster@` this host.

@@ -2,13 +2,13 @@
 
 use data_encoding::BASE64_MIME;
 use mxfleet_base::smtp::{Address, field, is_unprintable};
-use mxfleet_util::UnixTime;
+use mxfleet_util::{UnixTime, random_id};
 
 /// Paragraphs are wrapped at this many characters.
 const WRAP_COLUMNS: usize = 72;
 
-/// A plain-text email to a customer, after its template has been rendered.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// An email to a customer, after its template has been rendered.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Notification {
     /// The subject, as a single line.
     pub subject: String,
@@ -17,22 +17,24 @@ pub struct Notification {
     pub id: String,
     /// The text of the notification, whose lines may have any length.
     pub body: String,
+    /// The same content as HTML.
+    pub html: Option<String>,
+    /// The URL at which the recipient can stop such notifications.
+    pub unsubscribe: Option<String>,
 }
 
 impl Notification {
-    /// Returns the whole message, with CRLF and dot-stuffing as the spool stores it. A body that is
-    /// not ASCII is encoded in base64, so that any server accepts it.
+    /// Returns the whole message, with CRLF and dot-stuffing as the spool stores it.
     pub fn render(&self, service: &str, from: &Address, to: &[Address], now: UnixTime) -> Vec<u8> {
-        let mut text = self.header(service, from, to, now);
-        if self.body.is_ascii() {
-            text.push_str("Content-Transfer-Encoding: 7bit\r\n\r\n");
-            field::write_lines(&mut text, &self.body);
-        } else {
-            text.push_str("Content-Transfer-Encoding: base64\r\n\r\n");
-            text.push_str(BASE64_MIME.encode(sanitize_body(&self.body).as_bytes()).trim_end());
-            text.push_str("\r\n");
-        }
-        text.into_bytes()
+        let (header, plain) = (self.header(service, from, to, now), text_part(&self.body));
+        let Some(html) = &self.html else { return (header + &plain).into_bytes() };
+        // The boundary is random, so that no stranger's subject can contain it.
+        let (boundary, html) = (format!("{:032x}", random_id()), base64_part("html", html));
+        let parts = format!(
+            "Content-Type: multipart/alternative;\r\n boundary={boundary}\r\n\r\n\
+             --{boundary}\r\n{plain}\r\n--{boundary}\r\n{html}\r\n--{boundary}--\r\n"
+        );
+        (header + &parts).into_bytes()
     }
 
     fn header(&self, service: &str, from: &Address, to: &[Address], now: UnixTime) -> String {
@@ -47,9 +49,35 @@ impl Notification {
         let (id, at_us) = (&self.id, now.us());
         let mut out = String::new();
         field::Header { from, to: &to, subject, at_us, id, is_reply: false, utf8 }.write(&mut out);
+        if let Some(url) = &self.unsubscribe {
+            field::write(&mut out, "List-Unsubscribe", &format!("<{url}>"), false);
+            // With this field, mail programs offer a button that needs no page (RFC 8058).
+            out += "List-Unsubscribe-Post: List-Unsubscribe=One-Click\r\n";
+        }
         // `Precedence: bulk` stops autoresponders that do not know `Auto-Submitted`.
-        out + "Precedence: bulk\r\nContent-Type: text/plain; charset=utf-8\r\n"
+        out + "Precedence: bulk\r\n"
     }
+}
+
+/// Returns a plain text with its header fields. Text that is not ASCII is encoded, so that any server
+/// accepts it.
+fn text_part(text: &str) -> String {
+    if !text.is_ascii() {
+        return base64_part("plain", &sanitize_body(text));
+    }
+    let mut part = part_header("plain", "7bit");
+    field::write_lines(&mut part, text);
+    part
+}
+
+fn base64_part(subtype: &str, text: &str) -> String {
+    part_header(subtype, "base64") + BASE64_MIME.encode(text.as_bytes()).trim_end() + "\r\n"
+}
+
+fn part_header(subtype: &str, encoding: &str) -> String {
+    format!(
+        "Content-Type: text/{subtype}; charset=utf-8\r\nContent-Transfer-Encoding: {encoding}\r\n\r\n"
+    )
 }
 
 /// Quotes or encodes `name` as the display name of an address (RFC 5322 section 3.4).
@@ -104,8 +132,12 @@ mod tests {
     fn notification(to: &[&str], body: &str) -> String {
         let address = |text: &&str| Address::parse(text, true).unwrap();
         let to: Vec<Address> = to.iter().map(address).collect();
-        let notification =
-            Notification { subject: "S".to_owned(), id: "i".to_owned(), body: body.to_owned() };
+        let notification = Notification {
+            subject: "S".into(),
+            id: "i".into(),
+            body: body.into(),
+            ..Default::default()
+        };
         String::from_utf8(notification.render(
             "Relay \"A\"",
             &address(&"us@relay.test"),

@@ -39,7 +39,9 @@ fn fullest(kind: NotificationKind) -> Draft {
             (facts.more_domains, facts.is_partial) = (1, true);
         }
         KindVariables::IncidentEnded { more_domains, .. } => *more_domains = 1,
-        KindVariables::Addresses { .. } | KindVariables::LoginLink { .. } => {}
+        KindVariables::Addresses { .. }
+        | KindVariables::LoginLink { .. }
+        | KindVariables::Report(_) => {}
     }
     draft
 }
@@ -50,6 +52,9 @@ fn emptiest(kind: NotificationKind) -> Draft {
     (draft.variables.site_url, draft.variables.replies_are_read) = (String::new(), false);
     if let KindVariables::Incident(facts) = &mut draft.variables.facts {
         facts.addresses.clear();
+    }
+    if let KindVariables::Report(facts) = &mut draft.variables.facts {
+        (facts.link, facts.quarantined, facts.failed, facts.problems) = Default::default();
     }
     if let KindVariables::Migration(facts) = &mut draft.variables.facts {
         facts.reason.clear();

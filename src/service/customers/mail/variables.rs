@@ -2,6 +2,7 @@
 
 use mxfleet_base::system::clock::timestamp;
 use mxfleet_state::State;
+use mxfleet_state::settings::ReportFrequency;
 use mxfleet_util::UnixTime;
 use serde::{Serialize, Serializer};
 
@@ -66,6 +67,7 @@ pub enum KindVariables {
         /// When the login link expires.
         ends: Time,
     },
+    Report(Box<Report>),
 }
 
 /// The template variables that describe a migration of MX names to one customer.
@@ -143,6 +145,75 @@ pub struct Incident {
     pub since: Time,
     /// The server's reply, or why it cannot be reached.
     pub details: String,
+}
+
+/// The template variables of a regular report. Each link is empty if `site.url` is not set, and each
+/// `more_` is the number of rows that a list leaves out.
+#[derive(Debug, Clone, Serialize)]
+pub struct Report {
+    pub frequency: ReportFrequency,
+    pub first_day: Time,
+    pub last_day: Time,
+    pub totals: Totals,
+    /// Whether the counts or the mail of a host may be missing.
+    pub is_partial: bool,
+    pub problems: Vec<Problem>,
+    pub more_problems: u64,
+    pub quarantined: Vec<ReportedMail>,
+    pub more_quarantined: u64,
+    /// The number of recipients of possible malware, which is never listed.
+    pub malware: u64,
+    pub failed: Vec<ReportedMail>,
+    pub more_failed: u64,
+    pub blacklisted: Vec<Blacklisted>,
+    pub more_blacklisted: u64,
+    /// Until when the listed mail is kept at least.
+    pub kept_until: Time,
+    /// The URL of the customer page, which is a secret, and when it expires.
+    pub link: String,
+    pub ends: Time,
+    /// The URL at which this contact can unsubscribe.
+    pub unsubscribe: String,
+}
+
+/// The numbers of recipients in the period of a report.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct Totals {
+    pub accepted: u64,
+    pub delivered: u64,
+    pub failed: u64,
+    pub rejected: u64,
+    pub quarantined: u64,
+}
+
+/// Something about a domain that its customer must fix.
+#[derive(Debug, Clone, Serialize)]
+pub struct Problem {
+    pub domain: String,
+    /// `mx_dead`, `mx_wrong`, or the kind of an incident.
+    pub problem: &'static str,
+    /// The kind of the incident, in English.
+    pub details: &'static str,
+    pub link: String,
+}
+
+/// A kept message for one recipient.
+#[derive(Debug, Clone, Serialize)]
+pub struct ReportedMail {
+    /// The author of quarantined mail, and the envelope sender of failed mail.
+    pub sender: String,
+    pub subject: String,
+    pub recipient: String,
+    pub at: Time,
+    pub reason: String,
+    pub score: Option<f64>,
+    pub link: String,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub struct Blacklisted {
+    pub address: String,
+    pub link: String,
 }
 
 /// An address that a host delivers from.

@@ -10,7 +10,7 @@ use mxfleet_admin::customers::{
 use mxfleet_admin::domains::{DomainArgs, DomainValues};
 use mxfleet_admin::own::Own;
 use mxfleet_admin::pages::PageCall;
-use mxfleet_admin::protocol::Changed;
+use mxfleet_admin::protocol::{Changed, serialized_name};
 
 use super::super::PageResult;
 use super::super::domains::{self, ROUTE_HINT};
@@ -22,6 +22,9 @@ use crate::components::Flash;
 use crate::shared::Visit as _;
 
 const ADD_FORM_FIELDS: &[&str] = &["id", "name", "contacts", "domain", "route"];
+
+const REPORTS: [(&str, &str); 4] =
+    [("default", "The fleet's default"), ("off", "Off"), ("daily", "Daily"), ("weekly", "Weekly")];
 
 pub(super) fn add_call(args: CustomerArgs) -> Call {
     Call::Customer(CustomerCall::Add(args))
@@ -59,6 +62,7 @@ fn changed_values(form: &Form, id: &str) -> CustomerValues {
     CustomerValues {
         name: form.changed("name").map(|name| if name.is_empty() { id } else { name }.to_owned()),
         contacts: form.changed("contacts").map(addresses),
+        report: form.changed("report").and_then(|it| serde_json::from_value(it.into()).ok()),
         ..CustomerValues::default()
     }
 }
@@ -120,7 +124,7 @@ pub(super) async fn add(session: Session, request: Request) -> PageResult {
     if !form.is_valid() {
         return Ok(add_page(&session, &form));
     }
-    let call = add_call(CustomerArgs { id: id.clone(), values, version: None });
+    let call = add_call(CustomerArgs { id: id.clone(), values, ..CustomerArgs::default() });
     let added: Changed = match session.try_call(call).await {
         Ok(added) => added,
         Err(error) => {
@@ -145,7 +149,8 @@ pub(super) async fn add(session: Session, request: Request) -> PageResult {
 }
 
 fn saved_form(customer: &CustomerRow) -> Form {
-    Form::new([("name", customer.name.clone()), ("contacts", customer.contacts.join("\n"))])
+    let (contacts, report) = (customer.contacts.join("\n"), serialized_name(customer.report));
+    Form::new([("name", customer.name.clone()), ("contacts", contacts), ("report", report)])
 }
 
 fn edit_page(session: &Session, customer: &CustomerRow, form: &Form) -> Response {
@@ -159,6 +164,7 @@ fn edit_page(session: &Session, customer: &CustomerRow, form: &Form) -> Response
     let fields = html! {
         (fields(form))
         p .hint { "A change of the contacts ends its login links." }
+        (form.field("report", "Report by mail").select(&REPORTS))
         (form.hidden_saved_values())
     };
     form.page(session, &frame, &fields)
@@ -181,7 +187,11 @@ pub(super) async fn save(session: Session, Path(id): Path<String>, request: Requ
         form.require_fields(&["contacts"]);
     }
     if form.is_valid() {
-        let call = set_call(CustomerArgs { values: changed_values(&form, &id), id, version: None });
+        let call = set_call(CustomerArgs {
+            values: changed_values(&form, &id),
+            id,
+            ..CustomerArgs::default()
+        });
         match session.caller.call::<Changed>(call, Some(customer.version)).await {
             Ok(changed) => {
                 return Ok(Flash::saved(&changed, "The changes were saved.")

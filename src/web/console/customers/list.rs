@@ -19,6 +19,7 @@ use super::super::snapshot::{FleetSnapshot, PageFilters, customer_path};
 use super::change::add_call;
 use crate::components::health::Health;
 use crate::components::{Level, Table, TableQuery, heading, status};
+use crate::console::billing;
 use crate::console::healths::DomainHealthIndex;
 
 /// A row of the customer table. The customer's domains are looked up only if the row is shown, or
@@ -135,7 +136,10 @@ fn render(
         .count_column("Queued", |row| row.sums.queued)
         .column("Contact", |row| html! { (row.customer.contacts.first().map_or("", |one| one)) });
     let may_add = standing.session.caller.may_call(&add_call(CustomerArgs::default()));
-    let add = html! { @if may_add { a .button href="/add-customer" { "Add customer" } } };
+    let add = html! {
+        a .button .quiet href=(billing::PATH) { "Billing" }
+        @if may_add { a .button href="/add-customer" { "Add customer" } }
+    };
     html! {
         (heading(&[], "Customers", &add))
         (standing.missing_queues_alert())

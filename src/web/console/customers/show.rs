@@ -154,6 +154,10 @@ fn details(session: &Session, customer: &CustomerRow) -> Markup {
             ("ID", html! { (id) }),
             ("Contacts", lines(&customer.contacts)),
             ("MX names", lines(&customer.names)),
+            ("Report by mail", html! {
+                (session.fleet.state.reports(id).frequency())
+                @for contact in &customer.unsubscribed { div { "not to " (contact) ", which has unsubscribed" } }
+            }),
         ]))
         div .actions {
             @if session.caller.may_call(&link_call(id)) {

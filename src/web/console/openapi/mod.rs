@@ -63,8 +63,10 @@ fn description() -> Value {
     paths.add_with_verbs::<OperatorCall>("operator");
     paths.add_with_verbs::<ClusterCall>("cluster");
     paths.add_without_verbs::<TraceCall>("trace", "Find out what happened to mail, on all hosts");
-    paths
-        .add_without_verbs::<StatsCall>("stats", "Show how much mail there was, by hour or by day");
+    paths.add_without_verbs::<StatsCall>(
+        "stats",
+        "Show how much mail there was, over time or for billing",
+    );
     paths.add_without_verbs::<ProbeCall>(
         "probe",
         "Test the mail servers of a domain from every host",

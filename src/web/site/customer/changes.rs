@@ -7,6 +7,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use mxfleet_admin::Answer;
 use mxfleet_admin::call::Call;
+use mxfleet_admin::customers::{CustomerArgs, CustomerCall, CustomerValues};
 use mxfleet_admin::domains::{DomainArgs, DomainCall};
 use mxfleet_admin::own::Own;
 use mxfleet_admin::pages::PageCall;
@@ -178,6 +179,22 @@ pub(super) async fn set_sender_rule(visit: CustomerRequest, request: Request) ->
     list.push(sender.to_owned());
     let changed = form.set_domains(names, args).await;
     form.finish(changed, "sender", "The rules for senders are saved.").await
+}
+
+/// Handles `POST /customer/SECRET/report`: sets how often the customer gets a report.
+pub(super) async fn set_report(visit: CustomerRequest, request: Request) -> PageResult {
+    let form = SubmittedForm::read(visit, request).await?;
+    let Ok(report) = serde_json::from_value(form.typed.report.as_str().into()) else {
+        return form.invalid("report", "Please choose how often you want a report.").await;
+    };
+    let values = CustomerValues { report: Some(report), ..CustomerValues::default() };
+    let args = CustomerArgs {
+        id: form.visit.login.customer().id.clone(),
+        values,
+        ..CustomerArgs::default()
+    };
+    let changed = form.visit.try_call(Call::Customer(CustomerCall::Set(args))).await;
+    form.finish(changed, "report", "Your choice is saved.").await
 }
 
 /// Handles `POST /customer/SECRET/mailboxes`: moves mailboxes between the routes of a domain.

@@ -48,6 +48,7 @@ pub(super) struct FormInput {
     pub(super) sender: String,
     pub(super) rule: String,
     pub(super) recipient: String,
+    pub(super) report: String,
     /// The mailboxes to move, and the route that they move to: `first` or `second`.
     pub(super) mailboxes: String,
     pub(super) route: String,
@@ -121,6 +122,10 @@ pub(super) fn cards(
     let forms = Forms { login, name, domains, typed };
     let can_test = login.public.settings().get(settings::service::TEST_DOMAIN).is_some();
     html! {
+        @if login.identity.is_of_report() {
+            p { "With the link in a report, most options are read-only. To change them, " a href="/customer" { "request a login link" } "." }
+        }
+        @if domain.is_none() { (card("Report by mail", &forms.report())) }
         div .columns {
             (card("Maintenance", &forms.maintenance()))
             (card("Queue lifetime", &forms.lifetime()))
@@ -158,7 +163,7 @@ impl Forms<'_> {
     /// that change.
     fn form(&self, action: &str, fields: &Markup, button: &str) -> Markup {
         let needed = match action {
-            "test-message" => Permission::Assist,
+            "test-message" | "report" => Permission::Assist,
             _ => Permission::Provision,
         };
         let content =
@@ -168,6 +173,26 @@ impl Forms<'_> {
 
     fn path(&self, action: &str) -> String {
         format!("{}/{action}", self.login.path)
+    }
+
+    fn report(&self) -> Markup {
+        let reports = self.login.reports();
+        let choices = [
+            ("off", "Never"),
+            ("daily", "Daily, if there is something to act on"),
+            ("weekly", "Each Monday"),
+        ];
+        let present = reports.frequency().to_string();
+        html! {
+            p .aside {
+                "A report shows your contacts which mail is in the quarantine or has failed."
+                @if !reports.unsubscribed().is_empty() {
+                    " These have unsubscribed, and can subscribe again with the same link: "
+                    (reports.unsubscribed().join(", ")) "."
+                }
+            }
+            (self.form("report", &self.typed.field("report", "Send a report", &present).select(&choices), "Save choice"))
+        }
     }
 
     fn maintenance(&self) -> Markup {

@@ -149,6 +149,10 @@ impl Visit for CustomerRequest {
             let why = "Your service is suspended, so nothing can be changed.";
             return self.error_page(StatusCode::FORBIDDEN, why);
         }
+        if error.kind == ErrorKind::Forbidden && self.login.identity.is_of_report() {
+            let why = "The link in a report does not allow this. Please request a login link.";
+            return self.error_page(StatusCode::FORBIDDEN, why);
+        }
         self.failed_call(error, &describe(error, true))
     }
 

@@ -287,7 +287,7 @@ async fn send_test(
     let (subject, id) = (format!("[Test] {}", row.subject), format!("test-{:032x}", random_id()));
     let (body, html) = (row.body.clone(), row.html.clone());
     let notification = Notification { subject: subject.clone(), id, body, html, unsubscribe: None };
-    admin.mailer.queue_rendered(&state, &to, None, notification).await?;
+    admin.deliveries.accept(admin.mailer.store_rendered(&state, &to, None, notification).await?);
     Ok(PreviewRow { to: to.iter().map(Address::to_string).collect(), subject, ..row })
 }
 

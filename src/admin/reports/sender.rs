@@ -1,6 +1,6 @@
 //! The leader sends the reports that are due, in batches.
 //!
-//! It records that it begins a batch, queues its reports, and records that it has finished. If it
+//! It records that it begins a batch, stores its reports, and records that it has finished. If it
 //! stops in between, the next leader sends the reports that are in no host's trace.
 
 use std::sync::Arc;
@@ -14,11 +14,12 @@ use mxfleet_inbound::policy::contacts::contacts;
 use mxfleet_service::customers::links;
 use mxfleet_service::customers::mail::are_notifications_on;
 use mxfleet_service::customers::report::{CustomerReport, Findings};
-use mxfleet_state::State;
+use mxfleet_spool::Queued;
 use mxfleet_state::customers::{Customer, CustomerStatus};
 use mxfleet_state::reports::{Begun, DueReport, ReportCommand};
 use mxfleet_state::settings::ReportFrequency;
-use mxfleet_util::{AgreedTime, random_id, tick};
+use mxfleet_state::{OwnerId, State};
+use mxfleet_util::{AgreedTime, UnixTime, random_id, tick};
 
 use super::{Survey, survey};
 use crate::operators::new_secret;
@@ -98,6 +99,11 @@ impl Sender {
             self.send_batch(batch, &coverage, now).await?;
             tick(BATCH_PAUSE).await;
         }
+        let state = self.admin.view();
+        let waiting = due.iter().filter(|id| state.reports(id).due(now.time()).is_some()).count();
+        if waiting < due.len() {
+            tracing::info!(done = due.len() - waiting, waiting, "handled reports to customers");
+        }
         Ok(())
     }
 
@@ -128,21 +134,34 @@ impl Sender {
                 false => finished.push((customer.id.clone(), owner(customer), due.period.end)),
             }
         }
+        // Delivery begins only afterward. A crash can take the last records of the trace with it,
+        // but then the reports are still in the spool, and their delivery is traced.
+        let mut stored = Vec::new();
+        let result = self.store_batch(&state, &ready, finished, &mut stored).await;
+        stored.into_iter().for_each(|report| admin.deliveries.accept(report));
+        result
+    }
+
+    /// Stores the `ready` reports, and records them together with the `finished` periods.
+    async fn store_batch(
+        &self,
+        state: &State,
+        ready: &[Ready<'_>],
+        mut finished: Vec<(String, OwnerId, UnixTime)>,
+        stored: &mut Vec<Queued>,
+    ) -> Answer<()> {
+        let cluster = &self.admin.cluster;
         if !ready.is_empty() {
-            let begun = ready.iter().map(|report| report.begun(&state)).collect();
-            admin.cluster.change(ACTOR, wall_time(), ReportCommand::Begin(begun)).await??;
+            let begun = ready.iter().map(|report| report.begun(state)).collect();
+            cluster.change(ACTOR, wall_time(), ReportCommand::Begin(begun)).await??;
         }
-        for report in ready {
-            if self.send(&report).await? {
-                finished.push((
-                    report.customer.id.clone(),
-                    owner(report.customer),
-                    report.due.period.end,
-                ));
+        for report @ Ready { customer: Customer { id, .. }, due, .. } in ready {
+            if self.store(report, stored).await? {
+                finished.push((id.clone(), state.customers().owner(id), due.period.end));
             }
         }
         if !finished.is_empty() {
-            admin.cluster.change(ACTOR, wall_time(), ReportCommand::Finish(finished)).await??;
+            cluster.change(ACTOR, wall_time(), ReportCommand::Finish(finished)).await??;
         }
         Ok(())
     }
@@ -159,9 +178,9 @@ impl Sender {
         (is_waiting, self.unsettled_at.elapsed() >= SETTLE_TIME)
     }
 
-    /// Queues a report for each contact that lacks it. Returns `false` if that is no longer up to
+    /// Stores a report for each contact that lacks it. Returns `false` if that is no longer up to
     /// this host.
-    async fn send(&self, ready: &Ready<'_>) -> Answer<bool> {
+    async fn store(&self, ready: &Ready<'_>, stored: &mut Vec<Queued>) -> Answer<bool> {
         let (Ready { customer, due, findings, secret }, state) = (ready, self.admin.view());
         let page = links::url(&state, secret);
         let report =
@@ -174,7 +193,7 @@ impl Sender {
                 return Ok(false);
             }
             let draft = report.draft(Some(&contact));
-            self.admin.mailer.queue(&state, &[contact], &draft).await?;
+            stored.push(self.admin.mailer.store(&state, &[contact], &draft).await?);
         }
         Ok(true)
     }

@@ -17,7 +17,7 @@ use mxfleet_base::system::clock::{wall_time, wall_us};
 use mxfleet_cluster::Cluster;
 use mxfleet_delivery::worker::QueueManager;
 use mxfleet_reports::signing;
-use mxfleet_spool::{Spool, SpoolError};
+use mxfleet_spool::{Queued, Spool, SpoolError};
 use mxfleet_state::customers::Customer;
 use mxfleet_state::migrations::MigrationMail;
 use mxfleet_state::{State, domain_of, settings};
@@ -133,33 +133,47 @@ impl Mailer {
     /// # Errors
     ///
     /// Returns [`MailError::Off`] if notifications are off, [`MailError::Template`] if no template
-    /// works, and otherwise the errors of `queue_rendered`.
+    /// works, and otherwise the errors of `store_rendered`.
     pub async fn queue(
         &self,
         state: &State,
         to: &[Address],
         draft: &Draft,
     ) -> Result<(), MailError> {
+        self.store(state, to, draft).await.map(|stored| self.deliveries.accept(stored))
+    }
+
+    /// Does the same, but leaves it to the caller to pass the notification to `deliveries`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::queue`].
+    pub async fn store(
+        &self,
+        state: &State,
+        to: &[Address],
+        draft: &Draft,
+    ) -> Result<Queued, MailError> {
         if !are_notifications_on(state) {
             return Err(MailError::Off);
         }
-        self.queue_rendered(state, to, Some(draft), self.templates.notification(draft)?).await
+        self.store_rendered(state, to, Some(draft), self.templates.notification(draft)?).await
     }
 
-    /// Signs and queues a rendered notification, even if notifications are off. `draft` is its
+    /// Signs and stores a rendered notification, even if notifications are off. `draft` is its
     /// source, if it has one.
     ///
     /// # Errors
     ///
     /// Returns [`MailError::NoSender`] without a valid sender address, and [`MailError::Full`] or
     /// [`MailError::Spool`] if the spool cannot store the message.
-    pub async fn queue_rendered(
+    pub async fn store_rendered(
         &self,
         state: &State,
         to: &[Address],
         draft: Option<&Draft>,
         mut notification: Notification,
-    ) -> Result<(), MailError> {
+    ) -> Result<Queued, MailError> {
         let from = self.sender(state)?;
         // `mx.zone` is the same on all hosts, so a notification that is sent twice has the same
         // Message-ID.
@@ -182,10 +196,7 @@ impl Mailer {
             Envelope::for_generated(to, &self.hostname, wall_us(), text.is_ascii(), smtputf8)
                 .with_owners(state, customer);
         envelope.origin.message_id = Some(format!("<{}>", notification.id));
-        let queued =
-            message.commit(Envelope { is_notification: true, migration, ..envelope }).await?;
-        self.deliveries.accept(queued);
-        Ok(())
+        Ok(message.commit(Envelope { is_notification: true, migration, ..envelope }).await?)
     }
 
     /// Checks that a notification could be queued now. Call this before recording a rate-limited

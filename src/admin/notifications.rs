@@ -164,7 +164,9 @@ async fn preview(admin: &Admin, args: &PreviewArgs, actor: &str) -> Answer<Previ
     let (state, kind) = (admin.view(), args.name);
     let customer = customer_for(admin, &state, args)?;
     let (draft, note) = draft(admin, &state, kind, &customer).await?;
+    let mut to = contacts(&customer);
     if kind == NotificationKind::Report {
+        to = reports::subscribers(&state, &customer);
         let what = format!("notification preview report --customer {}", customer.id);
         admin.record(actor, Event::Search { what });
     }
@@ -173,7 +175,7 @@ async fn preview(admin: &Admin, args: &PreviewArgs, actor: &str) -> Answer<Previ
     })?;
     Ok(PreviewRow {
         from: admin.mailer.sender(&state)?.to_string(),
-        to: contacts(&customer).iter().map(Address::to_string).collect(),
+        to: to.iter().map(Address::to_string).collect(),
         customer: customer.id,
         subject: notification.subject,
         body: notification.body,
@@ -231,7 +233,7 @@ async fn draft(
 ) -> Answer<(Draft, Option<String>)> {
     let id = &customer.id;
     if kind == NotificationKind::Report {
-        let note = "it has the mail up to now, and its links are examples".to_owned();
+        let note = reports::preview_note(state, customer);
         return Ok((reports::preview(admin, state, customer).await?, Some(note)));
     }
     let is_open = state.migrations().newest().is_some_and(|migration| migration.is_open());

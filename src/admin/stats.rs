@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// A request for mail statistics: the period, and optionally a customer, domain or host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[command(
-    after_help = "Example: mxfleet stats --since 2010-05-01 --until 2010-06-01 --by customer"
+    after_help = "Example: mxfleet stats --since 2027-01-01 --until 2027-02-01 --by customer"
 )]
 #[serde(default)]
 pub struct StatsCall {
@@ -57,6 +57,15 @@ pub struct StatsCall {
     /// those of 30 days
     #[arg(long, value_enum)]
     pub by: Option<Grouping>,
+}
+
+impl StatsCall {
+    fn no_such_domain(&self, name: &str) -> ApiError {
+        match &self.customer {
+            Some(id) => ApiError::not_found(format!("customer {id} has no domain {name}")),
+            None => ApiError::no_such("domain", name, "domain list"),
+        }
+    }
 }
 
 /// Counts of recipients by outcome. Mail that the fleet generates is not counted.
@@ -193,7 +202,7 @@ pub(super) async fn answer(admin: &Admin, call: StatsCall) -> Answer<FleetStats>
     if let Some(name) = &domain {
         let owner = state.domains().get(name).map(|row| &row.customer);
         if owner.is_none() || call.customer.as_ref().is_some_and(|id| Some(id) != owner) {
-            return Err(ApiError::no_such("domain", name, "domain list"));
+            return Err(call.no_such_domain(name));
         }
     }
     if let Some(name) = &call.host {

@@ -20,6 +20,7 @@ mod customers {
     mod incidents;
     mod mail_search;
     mod notifications;
+    mod reports;
     mod status_page;
     mod wall;
 }

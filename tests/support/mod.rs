@@ -4,6 +4,7 @@
 
 pub mod browser;
 pub mod ca;
+pub mod calendar;
 pub mod dane;
 pub mod directory;
 pub mod disk;

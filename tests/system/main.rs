@@ -25,12 +25,14 @@ mod blacklist {
 
 mod customers {
     mod availability;
+    mod billing;
     mod customer_page;
     mod incidents;
     mod onboarding;
     mod onboarding_steps;
     mod probe;
     mod probe_fleet;
+    mod reports;
     mod status_page;
 }
 
@@ -128,7 +130,7 @@ mod smtp {
     mod dmarc;
     mod dns_lists;
     mod etrn;
-    mod filters;
+    pub mod filters;
     mod hostile {
         mod attacks;
         mod flood;

@@ -49,7 +49,8 @@ pub fn rule_of(call: &Call) -> Rule {
         Call::Customer(call) => customer_rule(call),
         Call::Domain(call) => domain_rule(call),
         Call::Stats(call) => {
-            let domain = call.domain.clone().map(Domain);
+            // The figures for billing include a customer's former domains, and never those of others.
+            let domain = call.domain.clone().filter(|_| call.by.is_none()).map(Domain);
             let rule = own(Read, call.customer.clone().map(Customer).into_iter().chain(domain));
             if call.by.is_some() || call.since.is_some() { heavy(rule) } else { rule }
         }

@@ -14,7 +14,7 @@ use mxfleet_reports::stats::{Measure, Scope, Values};
 use mxfleet_service::customers::links;
 use mxfleet_service::customers::mail::Draft;
 use mxfleet_service::customers::report::{CustomerReport, Findings, Totals, unsubscribe_token};
-use mxfleet_state::customers::Customer;
+use mxfleet_state::customers::{Customer, CustomerStatus};
 use mxfleet_state::reports::ReportCommand;
 use mxfleet_state::settings::{self, ReportFrequency};
 use mxfleet_state::{OwnerId, State};
@@ -22,6 +22,7 @@ use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{DAY, SECOND};
 
 pub use self::sender::send_reports;
+pub(crate) use self::sender::subscribers;
 use crate::protocol::ApiError;
 use crate::quotas::Account;
 use crate::stats::billing::REJECTED;
@@ -110,6 +111,20 @@ pub(crate) async fn preview(admin: &Admin, state: &State, customer: &Customer) -
         state.settings().get(settings::site::URL).map(|site| format!("{site}/customer/EXAMPLE"));
     let findings = found.pop_first().unwrap_or_default().1;
     Ok(CustomerReport::new(state, customer, &findings, page.as_deref(), now).draft(None))
+}
+
+/// Describes how the preview differs from what `customer` gets.
+pub(crate) fn preview_note(state: &State, customer: &Customer) -> String {
+    let none = if state.reports(&customer.id).frequency() == ReportFrequency::Off {
+        "; the customer's reports are off"
+    } else if customer.status == CustomerStatus::Suspended {
+        "; a suspended customer gets none"
+    } else if subscribers(state, customer).is_empty() {
+        "; no contact is subscribed"
+    } else {
+        ""
+    };
+    format!("it has the mail up to now, and its links are examples{none}")
 }
 
 /// A contact of a customer, as its link to unsubscribe shows it.

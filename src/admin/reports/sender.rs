@@ -32,7 +32,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 const BATCH_CUSTOMERS: usize = 20;
 /// The pause between two batches, so that overdue reports leave the disk and the queue to other mail.
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
-/// How long after a failure the queued reports are certain to be in a trace, also after a takeover.
+/// How long after a failure the mail of its host is taken over, and its reports are in a trace.
 const SETTLE_TIME: Duration = Duration::from_secs(20);
 /// How long reports wait for a host that neither answers nor is lost.
 const HOST_WAIT_MAX: Duration = Duration::from_hours(1);
@@ -40,7 +40,7 @@ const ACTOR: &str = "reports";
 
 struct Sender {
     admin: Arc<Admin>,
-    /// When a report was last perhaps on its way into a queue or a trace that cannot be seen.
+    /// When this host last could not see all mail and reports of the others.
     unsettled_at: Instant,
     /// When all hosts last answered, or were not needed.
     complete_at: Instant,
@@ -121,12 +121,14 @@ impl Sender {
         let owner = |row: &Customer| state.customers().owner(&row.id);
         let periods = due.iter().map(|(row, due)| (owner(row), due.period.clone())).collect();
         let Survey { mut findings, lacks_host } = survey(&admin, coverage, periods).await?;
-        let (is_waiting, is_settled) = self.note_absence(lacks_host);
+        let is_settled = self.settle(lacks_host);
 
         let (mut ready, mut finished) = (Vec::new(), Vec::new());
         for (customer, due) in due {
             let findings = findings.remove(&owner(customer)).unwrap_or_default();
-            if (is_waiting && findings.is_partial) || (due.begun_at.is_some() && !is_settled) {
+            let has_mail =
+                findings.is_partial || findings.totals.quarantined + findings.totals.failed > 0;
+            if !is_settled && (has_mail || due.begun_at.is_some()) {
                 continue;
             }
             match is_needed(&state, customer, &findings, now) {
@@ -166,16 +168,16 @@ impl Sender {
         Ok(())
     }
 
-    /// Returns whether reports should wait for a missing host, and whether the traces can be trusted.
-    fn note_absence(&mut self, lacks_host: bool) -> (bool, bool) {
+    /// Returns whether the hosts' answers have all kept mail and all queued reports, or waiting for
+    /// that takes too long.
+    fn settle(&mut self, lacks_host: bool) -> bool {
         if !lacks_host {
             self.complete_at = Instant::now();
         }
-        let is_waiting = lacks_host && self.complete_at.elapsed() < HOST_WAIT_MAX;
-        if is_waiting {
+        if lacks_host && self.complete_at.elapsed() < HOST_WAIT_MAX {
             self.unsettled_at = Instant::now();
         }
-        (is_waiting, self.unsettled_at.elapsed() >= SETTLE_TIME)
+        self.unsettled_at.elapsed() >= SETTLE_TIME
     }
 
     /// Stores a report for each contact that lacks it. Returns `false` if that is no longer up to
@@ -224,7 +226,7 @@ impl Ready<'_> {
     }
 }
 
-fn subscribers(state: &State, customer: &Customer) -> Vec<Address> {
+pub(crate) fn subscribers(state: &State, customer: &Customer) -> Vec<Address> {
     let mut all = contacts(customer);
     all.retain(|contact| state.reports(&customer.id).is_subscribed(contact.as_str()));
     all

@@ -60,7 +60,7 @@ pub struct BillingRow {
     pub customer: String,
     /// The domain, in a list by domain.
     pub domain: Option<String>,
-    /// Whether the customer was removed, or no longer has the domain.
+    /// Whether the customer was removed. A present customer with the same ID is another one.
     pub is_former: bool,
     /// The number of messages that were accepted, or released from the quarantine.
     pub messages: u64,
@@ -149,7 +149,7 @@ impl<'a> Accounts<'a> {
             customers.contains_key(owner) && named.as_ref().is_none_or(|it| it == name)
         });
         if let Some(name) = named.filter(|_| domains.is_empty()) {
-            return Err(ApiError::no_such("domain", &name, "domain list"));
+            return Err(call.no_such_domain(&name));
         }
         Ok(Self { customers, domains })
     }
@@ -180,10 +180,11 @@ impl<'a> Accounts<'a> {
         for (((name, owner), mailboxes), scope) in mailboxes.into_iter().zip(scopes) {
             let (customer, exists) = self.customers.get(&owner).cloned().unwrap_or_default();
             let has = |name| state.domains().get(name).is_some_and(|row| row.owner == owner);
-            let (domain, is_former) = (name.map(str::to_owned), !exists || !name.is_none_or(has));
+            let (domain, is_former) = (name.map(str::to_owned), !exists);
             let counts = sums.get(&scope).map(BillingRow::of).unwrap_or_default();
             let row = BillingRow { customer, domain, is_former, mailboxes, ..counts };
-            let is_absent = is_former || owner.created_at().periods(DAY) >= days.end;
+            let is_absent =
+                is_former || !name.is_none_or(has) || owner.created_at().periods(DAY) >= days.end;
             rows.extend((!is_absent || row.figures() != [0; 6]).then_some(row));
         }
         rows.sort_by(|a, b| (&a.domain, &a.customer).cmp(&(&b.domain, &b.customer)));
@@ -203,7 +204,7 @@ pub(crate) async fn answer(
     }
     if call.domain.is_some() && by == Grouping::Customer {
         return Err(ApiError::invalid(
-            "--domain needs --by domain, which also names its customers",
+            "one domain has figures only by domain; its rows name the customers",
         ));
     }
     let (coverage, only) =

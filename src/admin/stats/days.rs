@@ -25,16 +25,18 @@ impl StatsCall {
         let since = parse_day("since", self.since.as_deref())?;
         let until = parse_day("until", self.until.as_deref())?;
         if self.period != Period::default() && self.period != Period::Month {
-            return Err(ApiError::invalid("--since, --until and --by count whole days"));
+            return Err(ApiError::invalid(
+                "`since`, `until` and `by` count whole days, so omit `period`",
+            ));
         }
         let why = match (since, until) {
-            (None, Some(_)) => "--until needs --since".to_owned(),
+            (None, Some(_)) => "the period has an end, but no start".to_owned(),
             (None, None) => return Ok(*Period::Month.intervals(now).start()..today + 1),
             (Some(since), Some(until)) if until < since => {
                 "the period ends before it begins".to_owned()
             }
             (Some(since), Some(until)) if until == since => {
-                "the period is empty; --until is the first day that is left out".to_owned()
+                "the period is empty; its end is the first day that is left out".to_owned()
             }
             (Some(since), _) if since > today => "the period begins in the future".to_owned(),
             (Some(since), _) if since < Period::Month.first_kept(now) => {
@@ -145,7 +147,7 @@ mod tests {
             ("1970-03-01", "1970-03-01", "is empty"),
             ("1970-01-01", "", "400 days"),
             ("1980-01-01", "", "future"),
-            ("", "1970-03-01", "needs --since"),
+            ("", "1970-03-01", "no start"),
             ("1970-03-01T00:00+01:00", "", "a day in UTC"),
             ("March", "", "a day in UTC"),
         ] {

@@ -71,7 +71,12 @@ async fn show(
     let is_found = |row: &&BillingRow| {
         row.domain.iter().chain([&row.customer]).any(|name| readable(name).contains(&needle))
     };
-    let mut table = Table::<&BillingRow>::new("Billing", "No customer matches.")
+    let none = if needle.is_empty() {
+        "There were no customers in this month."
+    } else {
+        "No row matches."
+    };
+    let mut table = Table::<&BillingRow>::new("Billing", none)
         .column("Domain", |row| html! { @if let Some(name) = &row.domain { (readable(name)) } })
         .sortable_by(|a, b| a.domain.cmp(&b.domain))
         .column("Customer", |row| match row.is_former {
@@ -89,10 +94,11 @@ async fn show(
         (Field::new("by", "One row for each", &by).select(&GROUPINGS))
     };
     let chosen = [("month", &*month), ("by", &*by)];
-    let file = html! { a .button .quiet href=(url("/billing.csv", &chosen)) { "Download CSV" } };
+    let file =
+        html! { a .button .quiet href=(url("/billing.csv", &chosen)) { "Download all as CSV" } };
     let content = html! {
         (heading(&[("/customers", "Customers")], "Billing", &file))
-        (listing.search_form(PATH, "Customer or domain", &filters))
+        (listing.search_form(PATH, if by == "domain" { "Domain or customer" } else { "Customer" }, &filters))
         @if !warnings.is_empty() {
             (alert(Level::Reduced, &html! { "These figures are incomplete: " (warnings.join("; ")) "." }))
         }

@@ -82,7 +82,7 @@ impl Found {
         label: &str,
         list: impl FnOnce(&KeptSummary) -> Markup,
     ) -> Markup {
-        let gone = "This message has been sent on its way, or is no longer kept.";
+        let gone = "We no longer keep this message.";
         html! {
             (self.render(path, |kept| if kept.messages == 0 { empty_state(gone) } else { list(kept) }))
             p { a href=(path) { (label) } }

@@ -190,7 +190,7 @@ pub struct Totals {
 #[derive(Debug, Clone, Serialize)]
 pub struct Problem {
     pub domain: String,
-    /// `mx_dead`, `mx_wrong`, or the kind of an incident.
+    /// `mx_dead`, `mx_wrong`, `mx_elsewhere`, or the kind of an incident.
     pub problem: &'static str,
     /// The kind of the incident, in English.
     pub details: &'static str,

@@ -6,14 +6,19 @@ use mxfleet_base::smtp::printable;
 /// Returns `text` as one line, with brackets in all that looks like a URL: `https[:]//a[.]example`.
 pub(super) fn text(text: &str) -> String {
     let text = printable(text).replace("://", "[:]//").replace("\\\\", "\\ \\");
-    let mut parts = text.split('.');
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |before, part| {
-        // A top-level domain has two letters at least, so `5.7.1` and `e.g.` stay.
-        let is_domain = before.ends_with(char::is_alphanumeric)
-            && part.chars().take(2).filter(|c| c.is_alphabetic()).count() == 2;
-        before + if is_domain { "[.]" } else { "." } + part
-    })
+    // The other characters are dots in a domain name, too (RFC 3490 section 3.1).
+    let mut parts = text.split(['.', '\u{3002}', '\u{ff0e}', '\u{ff61}']);
+    let (mut safe, mut numbers) = (parts.next().unwrap_or_default().to_owned(), 0);
+    for part in parts {
+        // A top-level domain has two letters at least, and an IP address has four numbers. So
+        // `e.g.` and `5.7.1` stay.
+        let is_domain = part.chars().take(2).filter(|c| c.is_alphabetic()).count() == 2;
+        let is_address = numbers >= 2 && part.starts_with(char::is_numeric);
+        let is_link = safe.ends_with(char::is_alphanumeric) && (is_domain || is_address);
+        safe.extend([if is_link { "[.]" } else { "." }, part]);
+        numbers = if part.chars().all(char::is_numeric) { numbers + 1 } else { 0 };
+    }
+    safe
 }
 
 /// Returns an ordinary address unchanged, because people must recognize it. A local part can also
@@ -30,8 +35,8 @@ mod tests {
     #[test]
     fn urls_and_domains_are_broken_and_other_text_stays() {
         assert_eq!(
-            text("See HTTP://10.1.2.3/ or www.a1.test!"),
-            "See HTTP[:]//10.1.2.3/ or www.a1[.]test!"
+            text("See HTTP://10.1.2.3/ or www.a1\u{3002}test!"),
+            "See HTTP[:]//10.1.2[.]3/ or www.a1[.]test!"
         );
         assert_eq!(
             text("550 5.7.1 Invoice no. 7, 9.50 €\r\n"),

@@ -24,6 +24,8 @@ use crate::incidents::describe_problem;
 
 /// The most problems, and the most blacklisted addresses, that a report lists.
 const ROWS_MAX: usize = 10;
+/// The problem of a domain that does not use us, which may be intended.
+const ELSEWHERE: &str = "mx_elsewhere";
 
 /// What the hosts know about a customer's mail in the period of a report.
 #[derive(Debug, Clone, Default)]
@@ -65,7 +67,9 @@ impl<'a> CustomerReport<'a> {
         let domains = || state.domains().of_customer(&customer.id);
         let problems =
             domains().flat_map(|row| problems(state, row, &link("/domains/", &row.name), now));
-        let (more_problems, problems) = first_rows(problems);
+        let mut problems = Vec::from_iter(problems);
+        problems.sort_by_key(|one| one.problem == ELSEWHERE);
+        let (more_problems, problems) = first_rows(problems.into_iter());
         let listed = domains().flat_map(|row| newly_blacklisted(state, row, period, now.time()));
         let (more_blacklisted, blacklisted) = first_rows(listed.map(|address| Blacklisted {
             link: link("/blacklist?find=", &address),
@@ -97,7 +101,8 @@ impl<'a> CustomerReport<'a> {
     /// Returns whether the report has anything that the customer can act on.
     pub fn has_rows(&self) -> bool {
         let Report { problems, quarantined, failed, blacklisted, .. } = &self.facts;
-        problems.len() + quarantined.len() + failed.len() + blacklisted.len() > 0
+        problems.iter().any(|one| one.problem != ELSEWHERE)
+            || quarantined.len() + failed.len() + blacklisted.len() > 0
     }
 
     /// Returns the left part of the Message-ID for `contact`, which is the same on every host.
@@ -157,7 +162,8 @@ fn problems(state: &State, row: &Domain, link: &str, now: AgreedTime) -> Vec<Pro
     let records = match state.names().mx_status(&row.name) {
         Some(MxStatus::Dead) => Some(("mx_dead", "")),
         Some(MxStatus::Wrong) => Some(("mx_wrong", "")),
-        Some(MxStatus::Elsewhere | MxStatus::Unknown | MxStatus::Correct) | None => None,
+        Some(MxStatus::Elsewhere) => Some((ELSEWHERE, "")),
+        Some(MxStatus::Unknown | MxStatus::Correct) | None => None,
     };
     // An alias would repeat the incidents of its target, and a fault of ours needs no action.
     let incidents = state.incidents().of_routes(row, now).into_iter();

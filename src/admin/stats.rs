@@ -30,9 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request for mail statistics: the period, and optionally a customer, domain or host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-#[command(
-    after_help = "Example: mxfleet stats --since 2027-01-01 --until 2027-02-01 --by customer"
-)]
+#[command(after_help = "Example: mxfleet stats --since 7d --until today --by customer")]
 #[serde(default)]
 pub struct StatsCall {
     /// The time to show

@@ -27,4 +27,5 @@ pub mod mail_path;
 pub mod mx;
 pub mod operators;
 pub mod probe;
+pub mod report;
 pub mod retention;

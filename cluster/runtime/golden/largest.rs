@@ -71,7 +71,7 @@ fn history() -> Vec<Command> {
     );
     all.push(DomainCommand::Add(with_rules).into());
     all.extend(reports(all.len() as u64));
-    let (id, frequency) = ("acme".to_owned(), mxfleet_util::Since::decoded(None));
+    let (id, frequency) = ("acme".to_owned(), serde_json::from_str("null").unwrap());
     all.push(CustomerCommand::SetReport { id, frequency }.into());
     all.extend(join(11));
     let (starts_at, deadline) = (releases::NOW + mxfleet_util::duration::DAY, None);

@@ -13,7 +13,7 @@ use mxfleet_fleet::peers::{NodeAnswer, QUERY_TIMEOUT, QueryHandler};
 use mxfleet_reports::stats::{Measure, Scope, Values};
 use mxfleet_service::customers::links;
 use mxfleet_service::customers::mail::Draft;
-use mxfleet_service::customers::report::{CustomerReport, Findings, Totals, unsubscribe_token};
+use mxfleet_service::report::{CustomerReport, Findings, Totals, unsubscribe_token};
 use mxfleet_state::customers::{Customer, CustomerStatus};
 use mxfleet_state::reports::ReportCommand;
 use mxfleet_state::settings::{self, ReportFrequency};

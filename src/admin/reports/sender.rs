@@ -13,7 +13,7 @@ use mxfleet_base::system::secret::Secret;
 use mxfleet_inbound::policy::contacts::contacts;
 use mxfleet_service::customers::links;
 use mxfleet_service::customers::mail::are_notifications_on;
-use mxfleet_service::customers::report::{CustomerReport, Findings};
+use mxfleet_service::report::{CustomerReport, Findings};
 use mxfleet_spool::Queued;
 use mxfleet_state::customers::{Customer, CustomerStatus};
 use mxfleet_state::reports::{Begun, DueReport, ReportCommand};

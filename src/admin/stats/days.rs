@@ -83,7 +83,9 @@ impl Coverage {
         let (mut running, mut absent) = (BTreeSet::new(), Vec::new());
         for answer in answers.iter().filter_map(|reply| reply.answer.as_ref().ok()) {
             running.extend(answer.process);
-            if let Err(error) = stats.merge(None, &answer.changes) {
+            if let Err(error) =
+                stats.merge(None, &(answer.changes.clone(), answer.mailboxes.clone()))
+            {
                 absent.push((format!("this host cannot store the latest counts: {error}"), None));
             }
         }

@@ -7,7 +7,7 @@ use mxfleet_base::smtp::Destination;
 use mxfleet_cluster::{Cluster, Topic};
 use mxfleet_delivery::schedule;
 use mxfleet_delivery::worker::QueueManager;
-use mxfleet_reports::stats::{Changes, Period, ProcessCounts, Scope, Stats};
+use mxfleet_reports::stats::{Changes, MailboxDays, Period, ProcessCounts, Scope, Stats};
 use mxfleet_state::hosts::Host;
 use mxfleet_state::{HostId, OwnerId};
 use mxfleet_util::{Since, UnixTime};
@@ -72,6 +72,9 @@ pub struct StatsAnswer {
     /// The number that stands for the answering process in its rows, in answer to `Latest`.
     #[serde(default)]
     pub process: Option<u32>,
+    /// The rows of mailboxes that belong to `changes`.
+    #[serde(default)]
+    pub mailboxes: Vec<MailboxDays>,
 }
 
 impl Subject {
@@ -131,8 +134,8 @@ impl StatsHandler {
             }
             StatsQuery::Latest(_) => {
                 answer.unwritten = self.stats.flush().err().map(|error| error.to_string());
-                let (changes, process) = self.stats.latest()?;
-                (answer.changes, answer.process) = (changes, Some(process));
+                let (batch, process) = self.stats.latest()?;
+                ((answer.changes, answer.mailboxes), answer.process) = (batch, Some(process));
             }
             StatsQuery::Sample => answer.queued = self.sample(),
             StatsQuery::Changes { after, by } => {
@@ -143,7 +146,8 @@ impl StatsHandler {
                 if !own.is_some_and(Host::is_in_service) {
                     answer.unwritten = self.stats.flush().err().map(|error| error.to_string());
                 }
-                answer.changes = self.stats.changes(after, keeps.then_some(by))?;
+                (answer.changes, answer.mailboxes) =
+                    self.stats.changes(after, keeps.then_some(by))?;
             }
         }
         Ok(answer)

@@ -102,10 +102,10 @@ async fn copy_from(hosts: &QueryAll<StatsHandler>, host: &Host, by: HostId) -> i
     let query = StatsQuery::Changes { after, by };
     let mut replies = hosts.ask_host(&host.name, &query, TIMEOUT).ok_or_else(gone)?;
     let reply = replies.receiver.recv().await.ok_or_else(gone)?;
-    let changes = reply.answer.map_err(io::Error::other)?.changes;
+    let StatsAnswer { changes, mailboxes, .. } = reply.answer.map_err(io::Error::other)?;
     let is_end = changes.is_end;
     if changes.position != after {
-        blocking(hosts, move |stats| stats.merge(Some(id), &changes)).await?;
+        blocking(hosts, move |stats| stats.merge(Some(id), &(changes, mailboxes))).await?;
     }
     Ok(is_end)
 }

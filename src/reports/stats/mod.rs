@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub use gaps::gaps;
-pub use mailboxes::{MAILBOXES_MAX, MailboxCount};
+pub use mailboxes::{MAILBOXES_MAX, MailboxCount, MailboxDays};
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_base::telemetry::delivery_log::Observer;
 use mxfleet_cluster::Cluster;
@@ -29,9 +29,8 @@ use mxfleet_util::UnixTime;
 use mxfleet_util::duration::DAY;
 use parking_lot::Mutex;
 pub use row::{DAYS_KEPT, Key, Measure, Period, ProcessCounts, Reason, Scope, Values};
-pub use store::Changes;
+pub use store::{Batch, Changes};
 
-use self::mailboxes::MailboxDays;
 use self::store::Store;
 use self::tally::Tally;
 use super::trace;
@@ -258,7 +257,7 @@ impl Stats {
     /// # Errors
     ///
     /// Fails like [`Self::read`].
-    pub fn latest(&self) -> io::Result<(Changes, u32)> {
+    pub fn latest(&self) -> io::Result<(Batch, u32)> {
         self.with_store(|store| Ok((store.latest()?, store.process)))
     }
 
@@ -278,14 +277,14 @@ impl Stats {
     /// # Errors
     ///
     /// Fails if the database cannot be opened or queried. The flushed rows then count as copied.
-    pub fn changes(&self, after: u64, by: Option<HostId>) -> io::Result<Changes> {
+    pub fn changes(&self, after: u64, by: Option<HostId>) -> io::Result<Batch> {
         let Some(now) = self.inner.copies.lock().flushed else {
             return self.with_store(|store| store.changes(after));
         };
         let changes = self.with_store(|store| store.changes(after));
         let mut copies = self.inner.copies.lock();
         match (&changes, by) {
-            (Ok(changes), Some(by)) if changes.is_end => {
+            (Ok((changes, _)), Some(by)) if changes.is_end => {
                 let before = copies.sent.insert(by, (changes.position, now));
                 let stored = before.filter(|(position, _)| *position == after).map(|(_, at)| at);
                 let stored = if changes.position == after { Some(now) } else { stored };
@@ -318,7 +317,7 @@ impl Stats {
     ///
     /// Fails if the disk is down to its reserve or the database cannot be written. The position of
     /// `host` does not advance, so the changes are fetched again.
-    pub fn merge(&self, host: Option<HostId>, changes: &Changes) -> io::Result<()> {
+    pub fn merge(&self, host: Option<HostId>, changes: &Batch) -> io::Result<()> {
         self.check_space()?;
         self.with_store(|store| store.merge(host, changes, self.now_for_expiry()))
     }

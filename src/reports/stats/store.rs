@@ -31,10 +31,10 @@ pub struct Changes {
     pub position: u64,
     /// Whether this batch reaches the newest change.
     pub is_end: bool,
-    /// The changed rows of mailboxes, which take their positions from the same sequence.
-    #[serde(default)]
-    pub mailboxes: Vec<MailboxDays>,
 }
+
+/// Changes, and the rows of mailboxes that have taken their positions from the same sequence.
+pub type Batch = (Changes, Vec<MailboxDays>);
 
 /// An open statistics database.
 pub(super) struct Store {
@@ -92,10 +92,10 @@ impl Store {
     pub(super) fn merge(
         &mut self,
         host: Option<HostId>,
-        changes: &Changes,
+        (changes, mailboxes): &Batch,
         now: UnixTime,
     ) -> rusqlite::Result<()> {
-        let (mut rows, mut mailboxes) = (changes.rows.clone(), changes.mailboxes.clone());
+        let (mut rows, mut mailboxes) = (changes.rows.clone(), mailboxes.clone());
         rows.retain(|ProcessCounts(Key(period, at, _), ..)| *at >= period.first_kept(now));
         mailboxes.retain(|row| row.is_kept(Period::Month.first_kept(now)));
         self.write(rows, mailboxes, Values::COUNT, host.map(|host| (host, changes.position)))
@@ -200,7 +200,7 @@ impl Store {
     }
 
     /// Returns up to `ROWS_MAX` rows of each table that changed after the position `after`.
-    pub(super) fn changes(&self, after: u64) -> rusqlite::Result<Changes> {
+    pub(super) fn changes(&self, after: u64) -> rusqlite::Result<Batch> {
         // A position beyond the newest comes from a lost database whose clock was ahead, so all
         // rows are sent again.
         let after = if after > self.position { 0 } else { after };
@@ -218,11 +218,11 @@ impl Store {
         let last = rows.last().map(|it| it.0).max(mailboxes.last().map(|it| it.0));
         let position = cut.or(last).unwrap_or(after);
         let (rows, mailboxes) = (up_to(rows, position), up_to(mailboxes, position));
-        Ok(Changes { rows, position, is_end: cut.is_none(), mailboxes })
+        Ok((Changes { rows, position, is_end: cut.is_none() }, mailboxes))
     }
 
     /// Returns one batch with the newest changes.
-    pub(super) fn latest(&self) -> rusqlite::Result<Changes> {
+    pub(super) fn latest(&self) -> rusqlite::Result<Batch> {
         let find = "SELECT min(position) FROM (SELECT position FROM counts UNION ALL \
                     SELECT position FROM mailbox ORDER BY position DESC LIMIT ?)";
         let first: Option<u64> = self.db.query_row(find, [ROWS_MAX], |row| row.get(0))?;
@@ -300,7 +300,7 @@ mod tests {
     fn copy(from: &Store, to: &mut Store) -> usize {
         let changes = from.changes(to.position_of(1).unwrap()).unwrap();
         to.merge(Some(1), &changes, NOW).unwrap();
-        changes.rows.len() + changes.mailboxes.len()
+        changes.0.rows.len() + changes.1.len()
     }
 
     #[test]
@@ -395,8 +395,8 @@ mod tests {
         deliver(&mut store, 0..1, 62);
         for (age, rows) in [(400, 1), (401, 0)] {
             store.expire(day + days(age)).unwrap();
-            let left = store.latest().unwrap();
-            assert_eq!((left.rows.len(), left.mailboxes.len()), (rows, rows));
+            let (left, mailboxes) = store.latest().unwrap();
+            assert_eq!((left.rows.len(), mailboxes.len()), (rows, rows));
         }
     }
 
@@ -407,9 +407,9 @@ mod tests {
         count(&mut store, Measure::Accepted, 3);
         store.expire(NOW + 23 * HOUR).unwrap();
         let changes = store.changes(0).unwrap();
-        assert_eq!(changes.rows.len(), 1);
+        assert_eq!(changes.0.rows.len(), 1);
         store.expire(NOW + 24 * HOUR).unwrap();
         store.merge(Some(2), &changes, NOW + 24 * HOUR).unwrap();
-        assert_eq!(store.changes(0).unwrap().rows, []);
+        assert_eq!(store.changes(0).unwrap().0.rows, []);
     }
 }

@@ -4,4 +4,3 @@ pub mod announcement;
 pub mod links;
 pub mod mail;
 pub mod onboarding;
-pub mod report;

@@ -28,8 +28,8 @@ fn the_file_has_every_field_of_domains_and_customers() {
     ];
     for (subject, name, others) in [
         ("domain", "acme.test", [&["name", "version"], &observed[..]].concat()),
-        // The fleet assigns MX names.
-        ("customer", "acme", vec!["id", "version", "names"]),
+        // The fleet assigns MX names, and only a contact can unsubscribe.
+        ("customer", "acme", vec!["id", "version", "names", "unsubscribed"]),
     ] {
         let shown = node.json(&[subject, "show", name]);
         for field in shown.as_object().unwrap().keys().filter(|key| !others.contains(&key.as_str()))

@@ -17,9 +17,11 @@ use mxfleet_util::duration::{DAY, SECOND};
 use mxfleet_util::{AgreedTime, UnixTime};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-pub use super::mail::variables::Totals;
-use super::mail::variables::{Blacklisted, KindVariables, Problem, Report, ReportedMail, Time};
-use super::mail::{Draft, NotificationKind};
+pub use crate::customers::mail::variables::Totals;
+use crate::customers::mail::variables::{
+    Blacklisted, KindVariables, Problem, Report, ReportedMail, Time,
+};
+use crate::customers::mail::{Draft, NotificationKind};
 use crate::incidents::describe_problem;
 
 /// The most problems, and the most blacklisted addresses, that a report lists.

@@ -242,7 +242,7 @@ impl State {
                 let reported = self.settings.get(settings::customer::REPORT);
                 let changed = apply(self)?;
                 self.derive_from_settings();
-                reports::default_changed(self, reported);
+                self.follow_report_default(reported);
                 self.remember_authserv_ids();
                 certificates::tlsa_setting_changed(self, published_tlsa);
                 Ok(changed)

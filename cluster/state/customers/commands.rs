@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Customer, CustomerStatus};
 use crate::settings::ReportFrequency;
 use crate::table::{Table, TableCommand};
-use crate::{CommandError, CommandResult, RowKey, State, domains, mta_sts, names, reports};
+use crate::{CommandError, CommandResult, RowKey, State, domains, mta_sts, names};
 
 /// A command that adds, changes or removes a customer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ impl TableCommand for CustomerCommand {
                 let changed = state.customers.set(at, id, name.as_deref(), contacts.as_deref())?;
                 if let Some(contacts) = contacts {
                     state.links.forget_customer(id);
-                    reports::contacts_changed(state, id, contacts);
+                    state.follow_contacts(id, contacts);
                 }
                 Ok(changed)
             }
@@ -78,7 +78,7 @@ impl TableCommand for CustomerCommand {
             Self::SetReport { id, frequency } => {
                 // The row stays as it is, and gets a new version.
                 let changed = state.customers.set(at, id, None, None)?;
-                reports::set_frequency(state, id, **frequency);
+                state.set_report_frequency(id, **frequency);
                 Ok(changed)
             }
         }

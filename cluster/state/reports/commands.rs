@@ -98,32 +98,34 @@ fn begin(state: &mut State, report: &Begun) -> bool {
     true
 }
 
-/// Sets a customer's own frequency. The first report covers the period that is running now.
-pub(crate) fn set_frequency(state: &mut State, id: &str, frequency: Option<ReportFrequency>) {
-    let before = state.reports(id);
-    let new = frequency.unwrap_or_else(|| state.settings.get(settings::customer::REPORT));
-    let since = match before.frequency() {
-        ReportFrequency::Off => new.period_start(state.clock),
-        ReportFrequency::Daily | ReportFrequency::Weekly => before.reported_until(),
-    };
-    edit(state, id, |row| {
-        (row.frequency, row.reported_until) = (frequency, row.reported_until.max(since));
-    });
-}
-
-/// Follows a change of the settings, before which the fleet's default was `before`.
-pub(crate) fn default_changed(state: &mut State, before: ReportFrequency) {
-    let now = state.settings.get(settings::customer::REPORT);
-    if before == ReportFrequency::Off && now != before {
-        state.reports.default_since = now.period_start(state.clock);
+impl State {
+    /// Sets a customer's own frequency. The first report covers the period that is running now.
+    pub(crate) fn set_report_frequency(&mut self, id: &str, frequency: Option<ReportFrequency>) {
+        let before = self.reports(id);
+        let new = frequency.unwrap_or_else(|| self.settings.get(settings::customer::REPORT));
+        let since = match before.frequency() {
+            ReportFrequency::Off => new.period_start(self.clock),
+            ReportFrequency::Daily | ReportFrequency::Weekly => before.reported_until(),
+        };
+        edit(self, id, |row| {
+            (row.frequency, row.reported_until) = (frequency, row.reported_until.max(since));
+        });
     }
-}
 
-/// Revokes the links of a customer whose contacts have changed, and forgets its former contacts.
-pub(crate) fn contacts_changed(state: &mut State, id: &str, contacts: &[String]) {
-    state.reports.forget_customer(id);
-    if !state.reports(id).unsubscribed().is_empty() {
-        let is_contact = |one: &String| contacts.iter().any(|it| it.to_lowercase() == *one);
-        edit(state, id, |row| row.unsubscribed.retain(is_contact));
+    /// Follows a change of the settings, before which the fleet's default was `before`.
+    pub(crate) fn follow_report_default(&mut self, before: ReportFrequency) {
+        let now = self.settings.get(settings::customer::REPORT);
+        if before == ReportFrequency::Off && now != before {
+            self.reports.default_since = now.period_start(self.clock);
+        }
+    }
+
+    /// Revokes the links of a customer whose contacts have changed, and forgets its former contacts.
+    pub(crate) fn follow_contacts(&mut self, id: &str, contacts: &[String]) {
+        self.reports.forget_customer(id);
+        if !self.reports(id).unsubscribed().is_empty() {
+            let is_contact = |one: &String| contacts.iter().any(|it| it.to_lowercase() == *one);
+            edit(self, id, |row| row.unsubscribed.retain(is_contact));
+        }
     }
 }

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use commands::{Begun, ReportCommand};
-pub(crate) use commands::{contacts_changed, default_changed, set_frequency};
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::{DAY, HOUR, MINUTE, days};
 use serde::{Deserialize, Serialize};

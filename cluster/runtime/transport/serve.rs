@@ -22,6 +22,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::greeting::{Greeter, GreetingError};
 use super::refusals::{LOG_EVERY, RefusalReason, Violation};
@@ -132,6 +133,9 @@ pub(super) struct Server {
     tokens: Arc<Slots>,
     joins: Semaphore,
     greeter: Arc<Greeter>,
+    /// Ends the calls when the endpoint is closed. One that waits for a Raft that has just stopped
+    /// may never end, and would keep the port open.
+    closed: CancellationToken,
 }
 
 impl Server {
@@ -150,6 +154,7 @@ impl Server {
             tokens: Slots::new(PENDING_JOINS_MAX),
             joins: Semaphore::new(JOINS_MAX),
             greeter,
+            closed: CancellationToken::new(),
         }
     }
 
@@ -160,7 +165,7 @@ impl Server {
             tokio::select! {
                 incoming = idle(endpoint.accept()) => match incoming {
                     Some(incoming) => server.accept(incoming),
-                    None => return,
+                    None => return server.closed.cancel(),
                 },
                 _ = minute.tick() => server.greeter.refusals.log_summary(),
             }
@@ -281,7 +286,8 @@ impl Server {
     ) {
         let (server, connection) = (Arc::clone(self), connection.clone());
         tokio::spawn(async move {
-            if let Err(violation) = server.call(from, send, receive).await {
+            let call = server.call(from, send, receive);
+            if let Some(Err(violation)) = server.closed.run_until_cancelled(call).await {
                 server.greeter.refusals.record(format!("node {from}"), &violation);
                 connection.close(REFUSED, b"refused");
             }

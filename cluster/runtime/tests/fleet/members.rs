@@ -1,13 +1,17 @@
 //! Hosts that join, are drained and are removed.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mxfleet_cluster::{Cluster, JoinError, MemberRole, MemberState, ProposeError};
+use mxfleet_cluster::{
+    Cluster, JoinError, MemberRole, MemberState, PeerHandler, PeerStream, ProposeError, Topic,
+};
 use mxfleet_state::hosts::{HostCommand, HostState};
 use mxfleet_state::{Command, HostId};
 use mxfleet_util::duration::HOUR;
+use tokio::sync::Notify;
 
 use crate::support::{Fleet, customer, request};
 
@@ -161,4 +165,33 @@ async fn a_drained_leader_transfers_leadership_before_it_is_retired() {
             fleet.status(leader).await.members.len() == 2
         })
         .await;
+}
+
+/// Signals that it was called, and never answers.
+struct Stuck(Notify);
+
+impl PeerHandler for Stuck {
+    fn answer(
+        &self,
+        _from: HostId,
+        _body: Vec<u8>,
+        _tail: PeerStream,
+    ) -> Pin<Box<dyn Future<Output = Vec<u8>> + Send + '_>> {
+        self.0.notify_one();
+        Box::pin(std::future::pending())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stops_frees_its_port_although_a_call_never_ends() {
+    let (mut fleet, stuck) = (Fleet::of(2).await, Arc::new(Stuck(Notify::new())));
+    fleet.node(2).answer_peers(Topic::DIGESTS, Arc::<Stuck>::downgrade(&stuck));
+    tokio::select! {
+        ended = fleet.node(1).ask_peer(2, Topic::DIGESTS, Vec::new(), None, HOUR) => {
+            panic!("the call has ended: {ended:?}")
+        }
+        () = stuck.0.notified() => {}
+    }
+    fleet.stop(2).await;
+    assert_eq!(Arc::strong_count(&stuck), 1);
 }

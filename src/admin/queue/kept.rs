@@ -170,7 +170,7 @@ pub(super) fn why_no_longer_kept(
     let last = ends.max_by_key(|end| end.last_us)?;
     let (at, lifetime) =
         (UnixTime::from_us(last.last_us), state.settings().get(settings::queue::KEEP_FAILED));
-    let (when, end) = (format_exact_time(at), format_exact_time(at + lifetime));
+    let when = format_exact_time(at);
     let is_rejected = last.status == TraceStatus::Rejected;
     let what = if is_rejected { "was rejected" } else { "failed" };
     Some(if matches!(last.status, TraceStatus::Requeued | TraceStatus::Removed) {
@@ -180,7 +180,8 @@ pub(super) fn why_no_longer_kept(
     } else if lifetime.is_zero() {
         format!("it {what} on {when}, and this fleet keeps no such mail")
     } else if at + lifetime <= wall_time() {
-        format!("it {what} on {when}, and its time ended on {end}")
+        // The end is not named, because an outage or a report may have put it off.
+        format!("it {what} on {when}, and its time has ended")
     } else if is_rejected {
         format!("it {what} on {when}, and was not quarantined, or was erased")
     } else {

@@ -169,7 +169,7 @@ fn kept_mail_is_evicted_erased_or_expires() {
     node.admin(&["forget", "Guess2+x@acme.test", "--yes"]);
     assert_eq!(kept(&node, &[]), [newest.as_str()]);
     node.admin(&["settings", "set", "queue.keep_failed", "1ms"]);
-    await_gone(&node, &newest, "its time ended on");
+    await_gone(&node, &newest, "its time has ended");
     node.admin(&["settings", "set", "queue.keep_failed", "0"]);
     node.client().deliver("", &["guess4@acme.test"], TEXT);
     node.await_empty_queue(SOON);

@@ -90,12 +90,13 @@ impl Digest {
         for text in spam.iter().filter_map(|row| row.quarantined()).flat_map(texts) {
             *copies.entry(text).or_default() += 1;
         }
-        let doubt_of_failure = |row: &KeptRecipient| {
-            2.0 * f64::from(row.to.is_unknown) + f64::from(row.to.has_bounced)
-        };
+        let mut failures = HashMap::<&str, u32>::new();
+        for row in &failed {
+            *failures.entry(row.to.address.as_str()).or_default() += 1;
+        }
         Self {
             quarantined: Shortlist::of(&spam, |row| doubt_of_spam(row, &copies)),
-            failed: Shortlist::of(&failed, doubt_of_failure),
+            failed: Shortlist::of(&failed, |row| doubt_of_failure(row, &failures)),
             malware: (all - spam.len()) as u64,
         }
     }
@@ -122,4 +123,12 @@ fn doubt_of_spam(row: &KeptRecipient, copies: &HashMap<&str, u32>) -> f64 {
     let signs = f64::from(is_unconfirmed) + f64::from(row.to.is_unknown);
     let wave = copies.map_or(0.0, |copies| f64::from(*copies).log10());
     about.score.filter(|_| row.message.is_by_score).unwrap_or(BY_RULE) + SIGN * (signs + wave)
+}
+
+/// Returns how unlikely it is that a failed message needs attention. `failures` counts those of each
+/// recipient, so that one who has left does not crowd out the others.
+fn doubt_of_failure(row: &KeptRecipient, failures: &HashMap<&str, u32>) -> f64 {
+    let share =
+        failures.get(row.to.address.as_str()).map_or(1.0, |count| f64::from(*count).recip());
+    2.0 * f64::from(row.to.is_unknown) + f64::from(row.to.has_bounced) + (1.0 - share)
 }

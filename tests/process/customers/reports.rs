@@ -25,7 +25,10 @@ fn a_preview_lists_wanted_mail_first_and_keeps_the_text_of_strangers_as_text() {
     node.admin(&["settings", "set", "filter.rspamd", &spam_filter()]);
     node.admin(&["settings", "set", "site.url", "https://status.relay.example"]);
     node.admin(&["domain", "set", "acme.test", "--block-sender", "pest.test"]);
-    send(&node, &["full@acme.test"], "Subject: x\r\n\r\n");
+    for to in ["full@acme.test", "overfull@acme.test", "overfull@acme.test"] {
+        send(&node, &[to], "Subject: x\r\n\r\n");
+        node.await_empty_queue(SOON);
+    }
     for (author, subject, text) in [
         ("a@shop.test", "Invoice", "spam"),
         ("a@pest.test", "Blocked", "hello"),
@@ -37,7 +40,7 @@ fn a_preview_lists_wanted_mail_first_and_keeps_the_text_of_strangers_as_text() {
         assert_eq!(send(&node, &["jane@acme.test"], &text), 550);
     }
     await_quarantined(&node, "a@virus.test");
-    eventually("the failure", SOON, || node.json(&["queue", "list", "--failed"]) != json!([]));
+    eventually("the failures", SOON, || node.json(&["queue", "list", "--failed"])[2].is_object());
 
     let preview = node.json(&["notification", "preview", "report"]);
     let (facts, html) = (&preview["variables"], preview["html"].as_str().unwrap());
@@ -51,7 +54,7 @@ fn a_preview_lists_wanted_mail_first_and_keeps_the_text_of_strangers_as_text() {
         (&json!(1), &json!("full@acme.test"))
     );
     let totals =
-        json!({ "accepted": 1, "delivered": 0, "failed": 1, "rejected": 5, "quarantined": 5 });
+        json!({ "accepted": 3, "delivered": 0, "failed": 3, "rejected": 5, "quarantined": 5 });
     assert_eq!(facts["totals"], totals);
     assert!(html.contains("&lt;i&gt;") && !html.contains("relay.example/x"), "{html}");
 

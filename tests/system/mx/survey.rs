@@ -302,3 +302,32 @@ fn a_slow_survey_shows_its_progress_and_a_silent_name_server_proves_nothing() {
     assert!(plan.contains("1 customer could not be checked"), "{plan}");
     assert_eq!(node.json(&["customer", "show", "acme"])["names"], json!([name(2), name(1)]));
 }
+
+#[test]
+fn a_report_lists_the_domains_whose_records_need_a_change() {
+    let records = "mail A 192.0.2.25\naway MX 10 mail\ndead MX 10 gone\n\
+                   fine MX 10 old1.relay.test.\nfine MX 10 old2.relay.test.\n\
+                   single MX 10 old1.relay.test.";
+    let dns = NameServer::start(Software::Knot, &[(ZONE, records), ("relay.test", RELAY)]);
+    let fleet = fleet(&dns, &["mx1", "mx2"]);
+    let node = &fleet.nodes[0];
+    add_names(node, 2);
+    let row = |id| format!("[domains.'{id}.{ZONE}']\ncustomer = 'acme'\nroute = 'mail.{ZONE}'\n");
+    let domains = ["away", "dead", "fine", "single"].map(row).concat();
+    apply(node, &format!("[customers.acme]\ncontacts = ['ops@acme.test']\n{domains}"));
+    node.admin(&["survey"]);
+
+    let preview = node.json(&["notification", "preview", "report"]);
+    let body = preview["body"].as_str().unwrap();
+    let rows = body.split("Domain: ").skip(1).map(|row| Vec::from_iter(row.lines().take(2)));
+    // A domain that does not use the fleet comes last, because that may be intended.
+    let expected = [
+        [
+            "dead.customers.test",
+            "    Problem: no MX record leads to a server, so senders bounce your mail",
+        ],
+        ["single.customers.test", "    Problem: its MX records must be changed"],
+        ["away.customers.test", "    Problem: its MX records do not lead to us"],
+    ];
+    assert_eq!(Vec::from_iter(rows), expected, "{body}");
+}

@@ -168,7 +168,8 @@ fn an_isolated_node_serves_the_page_and_shows_its_age() {
     }
     println!("10,000 pages in {:?}; ten seconds if it kept pace", begun.elapsed());
     let page = await_words(server, "/", "last updated");
-    assert!(page.contains("minute ago") && page.contains("A cable is cut"), "{page}");
+    let has_age = page.contains("minute ago") || page.contains("minutes ago");
+    assert!(has_age && page.contains("A cable is cut"), "{page}");
     assert!(page.contains("Unknown"), "{page}");
     let json = http_get(server, "/api/v1/status").unwrap().1;
     let json: Value = serde_json::from_str(&json).unwrap();

@@ -41,6 +41,8 @@ pub(super) struct Dialer {
     pub(super) endpoint: Endpoint,
     pub(super) config: ClientConfig,
     pub(super) resolver: Resolver,
+    /// How many handshakes in a row are begun with an address that does not answer.
+    pub(super) handshakes: u32,
 }
 
 impl Dialer {
@@ -67,11 +69,18 @@ impl Dialer {
                 found.into_iter().take(ADDRESSES_MAX).map(|ip| (ip, port).into()).collect()
             }
         };
-        let attempt = |address| {
-            let (dialer, name) = (self.clone(), name.clone());
-            async move { connect(&dialer.endpoint, dialer.config, address, &name).await }
-        };
-        race_attempts(addresses.into_iter().map(attempt)).await
+        race_attempts(addresses.into_iter().map(|at| self.clone().connect(name.clone(), at))).await
+    }
+
+    async fn connect(self, name: String, address: SocketAddr) -> Result<Connection, String> {
+        for _ in 0..self.handshakes {
+            let connecting = self.endpoint.connect_with(self.config.clone(), address, &name);
+            let connecting = connecting.map_err(|error| error.to_string())?;
+            if let Ok(answered) = timeout(CONNECT_TIMEOUT, connecting).await {
+                return answered.map_err(|error| error.to_string());
+            }
+        }
+        Err(format!("{address} does not answer on UDP"))
     }
 }
 
@@ -99,19 +108,4 @@ where
         }
     }
     Err(if errors.is_empty() { "its address is unknown".to_owned() } else { errors.join("; ") })
-}
-
-async fn connect(
-    endpoint: &Endpoint,
-    config: ClientConfig,
-    address: SocketAddr,
-    name: &str,
-) -> Result<Connection, String> {
-    let connecting =
-        endpoint.connect_with(config, address, name).map_err(|error| error.to_string())?;
-    match timeout(CONNECT_TIMEOUT, connecting).await {
-        Ok(Ok(connection)) => Ok(connection),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("{address} does not answer on UDP")),
-    }
 }

@@ -89,7 +89,8 @@ impl QuicEndpoint {
         let bound = endpoint.local_addr().map_err(failed)?;
         let advertised = advertise.unwrap_or(NodeAddress::Ip(bound));
         let greeter = Greeter::new(node, &advertised);
-        let dialer = Dialer { endpoint: endpoint.clone(), config: client, resolver };
+        // The next call to a host dials again, so one handshake is enough.
+        let dialer = Dialer { endpoint: endpoint.clone(), config: client, resolver, handshakes: 1 };
         let links = Links::new(dialer, Arc::clone(&greeter));
         Ok(Self { endpoint, bound, advertised, links, roster, greeter })
     }

@@ -21,6 +21,9 @@ use crate::timers;
 
 /// The timeout for the whole join request, including the fleet's decision.
 const JOIN_TIMEOUT: Duration = timers::round_trips(50);
+/// How often the handshake is tried. Nothing else repeats a join, and a host that is busy for a few
+/// seconds should not fail an installation. Together they leave time for the fleet's decision.
+const HANDSHAKES: u32 = 4;
 
 /// Why a join failed.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +54,7 @@ pub(crate) async fn join(
     let socket = bind((Ipv6Addr::UNSPECIFIED, 0).into())?;
     let runtime = Arc::new(TokioRuntime);
     let endpoint = Endpoint::new(EndpointConfig::default(), None, socket, runtime)?;
-    let dialer = Dialer { endpoint, config, resolver };
+    let dialer = Dialer { endpoint, config, resolver, handshakes: HANDSHAKES };
     let mut ask = [JOIN_MAGIC.as_slice(), secret].concat();
     ask.extend(codec::encode(Kind::Join, &(host, csr))?);
     let work = async {
@@ -70,4 +73,36 @@ pub(crate) async fn join(
     };
     let late = |_| JoinError::Unreachable(format!("{address} did not answer in time"));
     timeout(JOIN_TIMEOUT, work).await.map_err(late)?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::net::UdpSocket;
+
+    use super::super::dial::no_resolver;
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_handshake_without_an_answer_is_repeated() {
+        let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        let host = NewHost {
+            name: "mx2".to_owned(),
+            address: "127.0.0.2:4190".to_owned(),
+            version: String::new(),
+            key: [0; 32],
+            protocol_version: 1,
+        };
+        let joined = join(address.into(), no_resolver(), [0; 32], &[0; 32], &host, &[]).await;
+        assert_eq!(joined.err().unwrap().to_string(), format!("{address} does not answer on UDP"));
+
+        // Each handshake has its own destination connection ID (RFC 9000 section 17.2).
+        silent.set_nonblocking(true).unwrap();
+        let (mut packet, mut handshakes) = ([0; 1500], BTreeSet::new());
+        while silent.recv(&mut packet).is_ok() {
+            handshakes.insert(packet[6..][..usize::from(packet[5])].to_vec());
+        }
+        assert_eq!(handshakes.len(), HANDSHAKES as usize);
+    }
 }

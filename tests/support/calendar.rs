@@ -26,7 +26,8 @@ impl Calendar {
         self.folder.path().join("clock")
     }
 
-    fn set(&self, time: Timestamp) {
+    /// Move the clock to `time`. The nodes notice that within a second.
+    pub fn set(&self, time: Timestamp) {
         let (new, ahead) =
             (self.folder.path().join("new"), time.as_second() - Timestamp::now().as_second());
         std::fs::write(&new, format!("{ahead:+}\n")).unwrap();

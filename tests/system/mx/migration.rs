@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::support::calendar::Calendar;
 use crate::support::dns::{NameServer, Software};
 use crate::support::fleet::{Fleet, on_loopback};
 use crate::support::node::{Node, Setup, http_get};
 use crate::support::sink::{Action, Sink, Step};
 use crate::support::{SOON, eventually};
+use jiff::{Timestamp, ToSpan};
 use serde_json::Value;
 
 /// How often a leader is killed while notifications go out.
@@ -19,9 +21,12 @@ const OLD: &str = "mx-a.relay.test";
 
 /// Two nodes that ask `dns`, a name on each, published by hand.
 fn fleet(dns: &NameServer) -> Fleet {
+    fleet_of(dns, on_loopback)
+}
+
+fn fleet_of(dns: &NameServer, base: impl Fn(&str) -> Setup) -> Fleet {
     let limits = vec![("outbound_connections_max", CONNECTIONS.to_string())];
-    let setup =
-        |name| Setup { dns: Some(dns.address()), limits: limits.clone(), ..on_loopback(name) };
+    let setup = |name| Setup { dns: Some(dns.address()), limits: limits.clone(), ..base(name) };
     let fleet = Fleet::with(&[setup("mx1"), setup("mx2")]);
     let node = &fleet.nodes[0];
     for (setting, value) in [
@@ -127,10 +132,12 @@ fn a_customer_with_old_records_is_reminded_and_keeps_the_old_names() {
     let mut dns =
         NameServer::start(Software::Bind, &[("acme.test", old.as_str()), ("bolt.test", new)]);
     let sink = Sink::start();
-    let fleet = fleet(&dns);
+    let calendar = Calendar::at(&Timestamp::now().to_string());
+    let fleet = fleet_of(&dns, |name| calendar.setup(name));
     let node = &fleet.nodes[1];
     add_customers(node, &sink, &["acme", "bolt"]);
-    plan(node, "12s");
+    // After a jump of its clocks by over five minutes, the fleet would end nothing for an hour.
+    plan(node, "4m");
     announce(node);
     await_notification(node, "acme");
     eventually("the survey", SOON, || {
@@ -145,6 +152,7 @@ fn a_customer_with_old_records_is_reminded_and_keeps_the_old_names() {
     let reminder = String::from_utf8(sink.received()[1].text.clone()).unwrap();
     assert!(reminder.contains("Subject: Reminder: "), "{reminder}");
     assert!(reminder.contains("acme.test.  IN MX 10"), "{reminder}");
+    calendar.set(Timestamp::now() + 4.minutes());
     eventually("the date has come", SOON, || {
         let finish = node.try_admin(&["migration", "finish"]);
         String::from_utf8_lossy(&finish.stderr).contains("1 customer would lose mail: acme")
@@ -152,7 +160,7 @@ fn a_customer_with_old_records_is_reminded_and_keeps_the_old_names() {
     assert_eq!(node.json(&["name", "show", OLD])["state"], "retiring", "nobody broke");
     eventually("the notice is updated on the date", SOON, || {
         let updates = node.json(&["notice", "list"])[0]["updates"].as_array().unwrap().clone();
-        updates.iter().any(|row| row["text"].as_str().unwrap().contains("still use the old names"))
+        updates.iter().any(|row| row["text"].as_str().unwrap().contains("The date has come"))
     });
     assert_eq!(node.metric("mxfleet_migration_overdue_customers"), 1.0);
     dns.replace("acme.test", new);

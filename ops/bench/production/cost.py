@@ -13,6 +13,8 @@ from . import rates
 SECONDS = 10
 # Attempts per second. Postfix must manage them on one core.
 TRAFFIC = {"no_junk": (rates.WITHOUT_JUNK, 20), "junk": (rates.WITH_JUNK, 50)}
+# The share of its highest rate at which a busy fleet is measured.
+LOAD = 0.7
 # The kernel's tracepoints. With segmentation offload, one packet has up to 64 KiB.
 EVENTS = {"raw_syscalls:sys_enter": "calls", "syscalls:sys_enter_fsync": "syncs",
           "syscalls:sys_enter_fdatasync": "syncs", "net:net_dev_queue": "packets"}
@@ -65,17 +67,35 @@ def traced(relay, work, count):
     return figures
 
 
-def busy(network, relays, traffic, rate, rounds):
-    figures = {relay.name: {"rounds": []} for relay in relays}
+def trial(network, relay, traffic, rate, number=0):
+    return rates.measure(network, relay, traffic, rate, number, seconds=SECONDS, may_fail=False)
 
-    def trial(relay, number=0):
-        return rates.measure(network, relay, traffic, rate, number, seconds=SECONDS, may_fail=False)
-    for relay in relays:
-        figures[relay.name] |= traced(relay, lambda: trial(relay), rate * SECONDS)
+
+def in_turns(network, relays, traffic, rate, rounds):
+    figures = {relay.name: {"rounds": []} for relay in relays}
     for number in range(rounds):
         for relay in relays:
             usage = Usage(relay)
-            figures[relay.name]["rounds"].append(trial(relay, number) | usage.per(rate * SECONDS))
+            figures[relay.name]["rounds"].append(
+                trial(network, relay, traffic, rate, number) | usage.per(rate * SECONDS))
+    return figures
+
+
+def busy(network, relays, traffic, rate, rounds):
+    events = [traced(relay, lambda: trial(network, relay, traffic, rate), rate * SECONDS)
+              for relay in relays]
+    figures = in_turns(network, relays, traffic, rate, rounds)
+    return {relay.name: figures[relay.name] | counts for relay, counts in zip(relays, events)}
+
+
+def loaded(network, fleets, rounds):
+    """The highest rate of each fleet, and their costs near that of the last one."""
+    figures = {}
+    for name, (traffic, _) in TRAFFIC.items():
+        highest = {fleet: found["best"][0]["rate"]
+                   for fleet, found in rates.compare(network, fleets, traffic, 1).items()}
+        costs = in_turns(network, fleets, traffic, round(LOAD * highest[fleets[-1].name]), rounds)
+        figures[name] = {fleet: costs[fleet] | {"highest": highest[fleet]} for fleet in costs}
     return figures
 
 

@@ -40,8 +40,11 @@ def backlog(network):
     relays = {"mxfleet": mxfleet, "Postfix": postfix}
     for (address, _), relay in zip(servers, relays.values()):
         print(f"# {relay.name}: queueing {BACKLOG} messages", file=sys.stderr)
-        network.call("fill", account=relay.name, server=f"127.0.0.1:{relay.ports[0]}",
-                     to=f"user0@{BACKLOG_DOMAIN}", customer=address, count=BACKLOG)
+        letter = {"to": f"user0@{BACKLOG_DOMAIN}", "server": address, "author": "shop@sender0.example"}
+        replies = network.call("send", account=relay.name, servers=[f"127.0.0.1:{relay.ports[0]}"],
+                               letters=[letter] * BACKLOG)
+        if replies != {"250": BACKLOG}:
+            sys.exit(f"bench: {relay.name} has not accepted its backlog: {replies}")
     sh("postfix", "-c", postfix.etc, "reload")  # its idle processes end
     sh("postsuper", "-c", postfix.etc, "-H", "ALL")
     figures = {name: {"cpu_ms": relay.cpu(), "mib": relay.memory_mib()}

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 from processes import output
+from sizes import growth
 
 from . import cost, domains, floods, hosts, incidents, rates, report
 from .network import DOWN_PORT, Network
@@ -58,8 +59,10 @@ def compare(network, rounds, earlier):
 def short(network, rounds, earlier):
     relays = fleets(network, earlier)
     figures = {"cost": cost.measure(network, relays, rounds)}
+    loaded = cost.loaded(network, [relay for relay in relays if isinstance(relay, Fleet)], rounds)
     accepted = sum(balance["accepted"] for balance in finish(network, relays).values())
-    print(f"{report.costs(figures)}\n\nAll {accepted:,} accepted messages arrived once.")
+    print(report.costs(figures), report.loaded(loaded),
+          f"All {accepted:,} accepted messages arrived once.", sep="\n\n")
 
 
 def whole(network, rounds, earlier, into):
@@ -78,12 +81,14 @@ def whole(network, rounds, earlier, into):
     print(f"The page and its graphs are in {into}.", file=sys.stderr)
 
 
-def main(mode, rounds, earlier, into):
+def main(mode, rounds, seed, earlier, into):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: terminated"))
     with tempfile.TemporaryDirectory(prefix="mxfleet-bench-", ignore_cleanup_errors=True) as folder:
         try:
             if mode == "cost":
                 short(Network(Path(folder)), rounds, earlier)
+            elif mode == "sizes":
+                growth.measure(Network(Path(folder)), seed)
             else:
                 whole(Network(Path(folder)), rounds, earlier, Path(into))
         finally:

@@ -111,6 +111,21 @@ def costs(figures):
     return table(*rows)
 
 
+def loaded(figures):
+    fleets = [fleet for fleet in COSTS if fleet in figures["junk"]]
+    rows = [("Three hosts together", *(COSTS[fleet] for fleet in fleets))]
+    for traffic in reversed(TRAFFIC):
+        measured = [figures[traffic][fleet] for fleet in fleets]
+        trials = [one["rounds"] for one in measured]
+        times = [each(one, "cpu_ms") for one in trials]
+        rows.append((f"**{TRAFFIC[traffic]}:** the highest rate", *map(number, each(measured, "highest"))))
+        rows.append((f"CPU for each of {trials[0][0]['rate']:.0f} attempts per second, ms",
+                     *map(spread, times)))
+        rows.append(("Times that of the last column", *(ratio(one, times[-1]) for one in times)))
+        rows.append(("KiB written", *(spread(each(one, "kib")) for one in trials)))
+    return table(*rows)
+
+
 def floor(figures):
     rows = [("CPU for each attempt",
              *(title for name in TRAFFIC.values() for title in (f"{name}, ms", "Times the floor")))]

@@ -52,22 +52,21 @@ impl Client {
         self.stream.flush().await
     }
 
-    /// Send a message with pipelining; the server must accept all recipients.
-    pub(crate) async fn pipeline(
+    /// Send a message. Returns the reply that refuses its recipient or its text, if there is one.
+    pub(crate) async fn transaction(
         &mut self,
         from: &str,
-        to: &[String],
+        to: &str,
         text: &[u8],
-    ) -> io::Result<()> {
-        let mut commands = format!("MAIL FROM:<{from}>\r\n");
-        to.iter().for_each(|address| commands.push_str(&format!("RCPT TO:<{address}>\r\n")));
-        commands.push_str("DATA\r\n");
-        self.command(commands.as_bytes(), b'2').await?;
-        for _ in to {
-            self.expect(b'2').await?;
+    ) -> io::Result<Result<(), String>> {
+        self.command(format!("MAIL FROM:<{from}>\r\nRCPT TO:<{to}>\r\n").as_bytes(), b'2').await?;
+        if let Err(refusal) = self.reply(b'2').await? {
+            self.command(b"RSET\r\n", b'2').await?;
+            return Ok(Err(refusal));
         }
-        self.expect(b'3').await?;
-        self.command(text, b'2').await
+        self.command(b"DATA\r\n", b'3').await?;
+        self.write(text).await?;
+        self.reply(b'2').await
     }
 
     pub(crate) async fn quit(mut self) -> io::Result<()> {

@@ -4,6 +4,7 @@
 //! its customer. Each line of standard input is a [`Command`] in JSON, and is answered by one line.
 //! All addresses in 198.18.0.0/15 (RFC 2544) and 240.0.0.0/8 must be local.
 
+mod bulk;
 mod customers;
 mod ledger;
 mod mail;
@@ -11,7 +12,6 @@ mod resolver;
 mod senders;
 
 use std::cell::{Cell, RefCell};
-use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use anyhow::Result;
@@ -21,6 +21,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 use tokio::sync::Semaphore;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use self::bulk::Bulk;
 use self::customers::Customers;
 use self::ledger::Ledger;
 use self::mail::Corpus;
@@ -35,8 +36,8 @@ enum Command {
     Open { port: u16 },
     /// Send mail and junk at fixed rates, and wait for the mail.
     Trial(Trial),
-    /// Send small messages as fast as possible to one recipient at the server `customer`.
-    Fill { account: String, server: SocketAddr, to: String, customer: IpAddr, count: usize },
+    /// Send small messages as fast as possible.
+    Send(Bulk),
     /// Compare what was accepted with what has arrived.
     Verify { account: String },
 }
@@ -66,9 +67,7 @@ pub(crate) async fn run(customers_tls: TlsAcceptor, dkim_key_file: &str) -> Resu
         let answer = match serde_json::from_str(&line)? {
             Command::Open { port } => json!(customers.open(port)?),
             Command::Trial(trial) => json!(trial.run(&network).await?),
-            Command::Fill { account, server, to, customer, count } => {
-                json!(senders::fill(&network, &account, server, (&to, customer), count).await?)
-            }
+            Command::Send(bulk) => json!(bulk.send(&network).await?),
             Command::Verify { account } => json!(network.ledger.borrow().balance(&account)),
         };
         println!("{answer}");

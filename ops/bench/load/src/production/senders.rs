@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use tokio::net::{TcpSocket, TcpStream};
-use tokio::task::{JoinSet, spawn_local};
+use tokio::net::TcpSocket;
+use tokio::task::spawn_local;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::Network;
@@ -32,9 +32,6 @@ const GUESSES_EACH: usize = 100;
 const ARRIVAL_MAX: Duration = Duration::from_secs(20);
 /// A reply that takes this long has waited for a delayed ACK, which takes 40 ms in Linux.
 const STALL: Duration = Duration::from_millis(35);
-/// The clients of [`fill`], and the size of their messages.
-const FILL_CLIENTS: usize = 20;
-const FILL_BYTES: usize = 4096;
 
 /// Traffic at fixed rates. Each attempt has a connection and a full TLS handshake.
 #[derive(Deserialize)]
@@ -296,35 +293,4 @@ async fn send_guesses(attempt: Attempt) -> io::Result<usize> {
         Ok(accepted)
     };
     timeout(Duration::from_secs_f64(attempt.trial.patience), dialog).await?
-}
-
-/// Send unsigned messages over open connections without TLS. Returns how many were accepted.
-pub(super) async fn fill(
-    network: &Rc<Network>,
-    account: &str,
-    server: SocketAddr,
-    (to, customer): (&str, IpAddr),
-    count: usize,
-) -> Result<usize> {
-    let mut clients = JoinSet::<io::Result<()>>::new();
-    for first in 0..FILL_CLIENTS {
-        let (network, account, to) = (Rc::clone(network), Rc::from(account), [to.to_owned()]);
-        clients.spawn_local(async move {
-            let mut client = Client::greet(TcpStream::connect(server).await?).await?;
-            let body = network.corpus.body(FILL_BYTES);
-            for _ in (first..count).step_by(FILL_CLIENTS) {
-                let expected = Expected { to: to[0].clone(), server: customer, results: None };
-                let header = "From: shop@sender0.example\r\n\r\n";
-                let (number, text) =
-                    network.ledger.borrow_mut().add(&account, expected, header, body);
-                client.pipeline("shop@sender0.example", &to, &text).await?;
-                network.ledger.borrow_mut().accept(number);
-            }
-            client.quit().await
-        });
-    }
-    while let Some(sent) = clients.join_next().await {
-        sent??;
-    }
-    Ok(count)
 }

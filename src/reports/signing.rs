@@ -5,6 +5,8 @@
 //! because it is not in the zone of the MX names. The algorithm is RSA, since large providers do
 //! not verify Ed25519.
 
+use std::sync::Arc;
+
 use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
 use aws_lc_rs::signature::KeyPair as _;
@@ -12,13 +14,17 @@ use data_encoding::{BASE64, HEXLOWER};
 use mail_auth::crypto::{RsaKey, Sha256};
 use mail_auth::dkim::DkimSigner;
 use mail_auth::headers::HeaderWriter as _;
+use mail_auth::signer::Ready;
 use mxfleet_base::smtp::dots::Unstuffer;
 use mxfleet_base::system::clock::wall_time;
 use mxfleet_cluster::{Cluster, ProposeError};
 use mxfleet_state::dkim::{DkimKey, SetDkimKey};
 use mxfleet_state::{Command, State, VaultError, domain_of};
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::PrivateKeyDer;
+
+type Signer = DkimSigner<RsaKey<Sha256>, Ready>;
 
 /// The header fields that are signed. Listing a field twice keeps anybody from adding a second
 /// instance of it (RFC 6376 section 8.15).
@@ -101,7 +107,8 @@ pub fn key_txt_record(key: &DkimKey, domain: &str) -> (String, String) {
 pub fn sign_message(cluster: &Cluster, hostname: &str, text: Vec<u8>) -> Vec<u8> {
     let state = cluster.view();
     let Some(key) = state.dkim_key() else { return text };
-    match signature(cluster, key, signing_domain(&state, hostname), &text) {
+    let signer = signer(cluster, key, signing_domain(&state, hostname));
+    match signer.and_then(|signer| signature(&signer, &text)) {
         Ok(field) => [field.as_bytes(), &text].concat(),
         Err(error) => {
             tracing::warn!(%error, "a generated message is sent without a DKIM signature");
@@ -110,17 +117,26 @@ pub fn sign_message(cluster: &Cluster, hostname: &str, text: Vec<u8>) -> Vec<u8>
     }
 }
 
-fn signature(
-    cluster: &Cluster,
-    key: &DkimKey,
-    domain: String,
-    mut text: &[u8],
-) -> Result<String, SigningError> {
+/// Returns the signer for `key` and `domain`. The last one is kept, because decrypting and checking
+/// the key costs about as much as a signature, and an outage notifies thousands of customers.
+fn signer(cluster: &Cluster, key: &DkimKey, domain: String) -> Result<Arc<Signer>, SigningError> {
+    static LAST: Mutex<Option<(DkimKey, String, Arc<Signer>)>> = Mutex::new(None);
+    if let Some((last_key, last_domain, signer)) = &*LAST.lock()
+        && (last_key, last_domain) == (key, &domain)
+    {
+        return Ok(Arc::clone(signer));
+    }
     let secret =
         PrivateKeyDer::Pkcs8(cluster.open_sealed(DkimKey::SEAL_CONTEXT, &key.sealed)?.into());
     let secret = RsaKey::<Sha256>::from_key_der(secret).map_err(key_error)?;
+    let signer = DkimSigner::from_key(secret).domain(&domain).selector(&key.selector);
+    let signer = Arc::new(signer.headers(SIGNED_FIELDS));
+    *LAST.lock() = Some((key.clone(), domain, Arc::clone(&signer)));
+    Ok(signer)
+}
+
+fn signature(signer: &Signer, mut text: &[u8]) -> Result<String, SigningError> {
     let mut dots = Unstuffer::default();
     let message = std::iter::from_fn(|| dots.next(&mut text)).collect::<Vec<_>>().concat();
-    let signer = DkimSigner::from_key(secret).domain(domain).selector(&key.selector);
-    Ok(signer.headers(SIGNED_FIELDS).sign(&message).map_err(key_error)?.to_header())
+    Ok(signer.sign(&message).map_err(key_error)?.to_header())
 }

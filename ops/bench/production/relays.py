@@ -68,7 +68,7 @@ class Host(Server):
 
     def __init__(self, network, name, core, certificate, program):
         self.program = program
-        self.port, self.cluster_port, self.http, self.console = itertools.islice(PORTS, 4)
+        self.port, self.cluster_port, self.http, self.console, self.metrics = itertools.islice(PORTS, 5)
         super().__init__(network.folder / f"mxfleet{self.port}", certificate)
         self.name, self.core, self.config = name, core, self.folder / "mxfleet.toml"
         self.config.write_text(f"""
@@ -82,6 +82,8 @@ listen = "127.0.0.1:{self.cluster_port}"
 listen = "127.0.0.1:{self.http}"
 [console]
 listen = "127.0.0.1:{self.console}"
+[metrics]
+listen = "127.0.0.1:{self.metrics}"
 [log]
 deliveries = "{self.folder}/deliveries.log"
 [smtp]

@@ -4,7 +4,7 @@ import sys
 from production.network import UP_PORT, Network
 from production.report import number, table
 
-from .meter import Cost
+from .meter import Cost, cost_of
 from .steps import Tour
 from .world import World
 
@@ -27,10 +27,15 @@ def row(name: str, usual: Cost, large: Cost) -> tuple[str, ...]:
 def measure(network: Network, seed: int) -> None:
     """Prints the table. Exits with an error if anything grows faster than its work."""
     print(f"# seed {seed}", file=sys.stderr)
-    usual, large = (Tour(network, World(seed, scale, UP_PORT, down_port), f"size {scale}").run()
-                    for scale, down_port in (USUAL, LARGE))
+    tours = [Tour(network, World(seed, scale, UP_PORT, down_port), f"size {scale}")
+             for scale, down_port in (USUAL, LARGE)]
+    costs = {}
+    # The fleets take each step in turn, because the speed of a virtual machine drifts.
+    for steps in zip(*(tour.steps() for tour in tours), strict=True):
+        usual, large = (cost_of(tour.fleet, step) for tour, step in zip(tours, steps, strict=True))
+        costs[steps[0].name] = usual, large
+        print("#", *row(steps[0].name, usual, large), sep="  ", file=sys.stderr)
     print(table(("Three hosts and the command", "Usual size, CPU ms", "Ten times, CPU ms",
-                 "Growth, times", "Added MiB"),
-                *(row(name, usual[name], large[name]) for name in usual)))
-    if steep := [name for name in usual if is_steep(usual[name], large[name])]:
+                 "Growth, times", "Added MiB"), *(row(name, *pair) for name, pair in costs.items())))
+    if steep := [name for name, pair in costs.items() if is_steep(*pair)]:
         sys.exit(f"bench: with seed {seed}, these grow more than {GROWTH_MAX} times: {steep}")

@@ -15,6 +15,13 @@ AFTERMATH_SECONDS = 3
 REPETITIONS = 3
 
 
+class Step(NamedTuple):
+    """One that is no change can be repeated."""
+    name: str
+    work: Callable[[], object]
+    is_change: bool = False
+
+
 class Cost(NamedTuple):
     """The CPU time of all hosts and of the command, and the largest growth of one host."""
     cpu_ms: float
@@ -33,42 +40,37 @@ def memory_mib(pid: int, field: str) -> float:
     return int(found[1]) / 1024
 
 
+def nodes(fleet: Fleet) -> set[int]:
+    """Without their child processes, which come and go, and through which no mail passes."""
+    parents = (host.process.pid for host in fleet.hosts if host.process.poll() is None)
+    return {int(child) for pid in parents
+            for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()[:1]}
+
+
 def commands_seconds() -> float:
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     return usage.ru_utime + usage.ru_stime
 
 
-class Meter:
-    def __init__(self, fleet: Fleet) -> None:
-        self.fleet = fleet
-        self.costs: dict[str, Cost] = {}
+def cost_once(fleet: Fleet, work: Callable[[], object]) -> Cost:
+    pids = nodes(fleet)
+    for pid in pids:
+        Path(f"/proc/{pid}/clear_refs").write_text("5")  # resets the peak of its memory
+    memory = {pid: memory_mib(pid, "VmRSS") for pid in pids}
+    before, commands = {pid: cpu_seconds(pid) for pid in pids}, commands_seconds()
+    work()
+    seconds = commands_seconds() - commands
+    pids = nodes(fleet)  # the work may have started a host
+    seconds += sum(cpu_seconds(pid) - before.get(pid, 0) for pid in pids)
+    added = (memory_mib(pid, "VmHWM") - memory.get(pid, 0) for pid in pids)
+    return Cost(seconds * 1000, max(0, *added))
 
-    def cost_of(self, step: Callable[[], object]) -> Cost:
-        pids = self.fleet.pids()
-        for pid in pids:
-            Path(f"/proc/{pid}/clear_refs").write_text("5")  # resets the peak of its memory
-        memory = {pid: memory_mib(pid, "VmRSS") for pid in pids}
-        before, commands = {pid: cpu_seconds(pid) for pid in pids}, commands_seconds()
-        step()
-        seconds = commands_seconds() - commands
-        pids = self.fleet.pids()  # the step may have restarted a host
-        seconds += sum(cpu_seconds(pid) - before.get(pid, 0) for pid in pids)
-        return Cost(seconds * 1000, max(memory_mib(pid, "VmHWM") - memory.get(pid, 0) for pid in pids))
 
-    def record(self, name: str, cost: Cost) -> None:
-        self.costs[name] = cost
-        print(f"# {self.fleet.name}: {name}: {cost.cpu_ms:.0f} CPU ms, {cost.added_mib:.0f} MiB",
-              file=sys.stderr)
-
-    def reading(self, name: str, step: Callable[[], object]) -> None:
-        """A step that can be repeated."""
-        costs = [self.cost_of(step) for _ in range(REPETITIONS)]
-        self.record(name, Cost(min(cost.cpu_ms for cost in costs),
-                               max(cost.added_mib for cost in costs)))
-
-    def changing(self, name: str, step: Callable[[], object]) -> None:
-        """A step that changes the fleet."""
-        def with_aftermath() -> None:
-            step()
-            time.sleep(AFTERMATH_SECONDS)
-        self.record(name, self.cost_of(with_aftermath))
+def cost_of(fleet: Fleet, step: Step) -> Cost:
+    def with_aftermath() -> None:
+        step.work()
+        time.sleep(AFTERMATH_SECONDS)
+    if step.is_change:
+        return cost_once(fleet, with_aftermath)
+    costs = [cost_once(fleet, step.work) for _ in range(REPETITIONS)]
+    return Cost(min(cost.cpu_ms for cost in costs), max(cost.added_mib for cost in costs))

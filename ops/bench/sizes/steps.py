@@ -6,13 +6,14 @@ import sys
 import time
 import urllib.parse
 import urllib.request
+from collections.abc import Iterator
 from functools import partial
 
-from processes import wait_for
+from processes import listening, wait_for
 from production.network import Network
 from production.relays import Fleet, is_ready
 
-from .meter import Cost, Meter
+from .meter import Step
 from .world import BUSY_DOMAIN, DOWN_DOMAIN, LARGE_CUSTOMER, Letter, World
 
 # No step may take longer.
@@ -30,7 +31,7 @@ READING_COMMANDS = (
     "queue summary", "queue list", "queue list --failed",
     f"queue list --quarantined --domain {BUSY_DOMAIN}", f"trace --to user0@{BUSY_DOMAIN}",
     "trace --status delivered")
-# These have to look at everything. Their exit status tells that they have found nothing.
+# These have to look at everything, and find nothing.
 FRUITLESS_COMMANDS = (
     f"queue list --to nobody@{DOWN_DOMAIN}", "queue list --from nobody@elsewhere.example",
     "queue list --quarantined --subject nothing", "trace --to nobody",
@@ -40,10 +41,12 @@ CONSOLE_PAGES = (
     f"/domains/{DOWN_DOMAIN}", "/hosts", "/queue", f"/mail?to=user0@{BUSY_DOMAIN}", "/mail/failures",
     "/quarantine", "/blacklist", "/search?q=nothing", "/billing", "/billing.csv", "/audit")
 CUSTOMER_PAGES = ("", f"/domains/{DOWN_DOMAIN}", "/mail", "/mail/failures", "/quarantine", "/options")
-SITE_PAGES = "/", "/history", "/api/v1/status", "/metrics"
+SITE_PAGES = "/", "/history", "/api/v1/status"
 API_CALLS: dict[str, dict[str, object]] = {
     "domain/list": {"limit": 1000}, "customer/show": {"id": LARGE_CUSTOMER}, "queue/summary": {},
     "queue/kept": {"customer": LARGE_CUSTOMER, "quarantined": True}}
+
+change = partial(Step, is_change=True)
 
 
 class Tour:
@@ -52,23 +55,29 @@ class Tour:
     def __init__(self, network: Network, world: World, name: str) -> None:
         self.network, self.world = network, world
         self.fleet = Fleet(network, name, 3, {}, is_pinned=False)
-        self.meter, self.host = Meter(self.fleet), self.fleet.hosts[0]
+        self.host = self.fleet.hosts[0]
         self.desired = self.host.folder / "world.toml"
 
-    def run(self) -> dict[str, Cost]:
-        self.configure()
-        self.send_mail()
-        self.meter.reading(f"{IDLE_SECONDS} idle seconds", partial(time.sleep, IDLE_SECONDS))
-        self.read_with_commands()
-        self.read_over_http()
-        self.change_queues()
-        self.change_hosts()
-        self.end_outage()
-        self.fleet.stop()
-        return self.meter.costs
+    def steps(self) -> Iterator[Step]:
+        """Each step must be done before the next one is taken."""
+        yield from self.configure()
+        yield from self.send_mail()
+        yield Step(f"{IDLE_SECONDS} idle seconds", partial(time.sleep, IDLE_SECONDS))
+        yield from self.read_with_commands()
+        yield from self.read_over_http()
+        yield from self.change_queues()
+        yield from self.change_hosts()
+        yield from self.end_outage()
 
-    def admin(self, command: str) -> str:
-        return self.fleet.admin(*command.split(), "--yes")
+    def admin(self, command: str, *, may_fail: bool = False) -> str:
+        """Its hints and warnings are not shown."""
+        socket = self.host.folder / "data/admin.sock"
+        done = subprocess.run([self.host.program, "--admin", socket, "--yes", *command.split()],
+                              capture_output=True, text=True, check=False)
+        # A report or an empty search may end with another status, but not for an error.
+        if done.returncode != 0 and not (may_fail and (done.stdout or "was found" in done.stderr)):
+            sys.exit(f"bench: `{command}` has ended with {done.returncode}: {done.stderr}")
+        return done.stdout
 
     def ask(self, command: str) -> dict[str, str]:
         return json.loads(self.admin(f"{command} --output json"))
@@ -77,7 +86,7 @@ class Tour:
         """The sum of all hosts. `name` is a regular expression."""
         total = 0.0
         for host in self.fleet.hosts:
-            with urllib.request.urlopen(f"http://127.0.0.1:{host.http}/metrics") as page:
+            with urllib.request.urlopen(f"http://127.0.0.1:{host.metrics}/metrics") as page:
                 values = re.findall(rf"^mxfleet_{name} (\S+)$", page.read().decode(), re.MULTILINE)
             total += sum(map(float, values))
         return total
@@ -102,14 +111,16 @@ class Tour:
         if replies != {reply: len(letters)}:
             sys.exit(f"bench: the {account} mail has got these replies instead of {reply}: {replies}")
 
-    def configure(self) -> None:
+    def configure(self) -> Iterator[Step]:
         self.admin(f"settings set site.url http://127.0.0.1:{self.host.http}")
+        # Incidents open by the clock, so their notifications would count toward an arbitrary step.
+        self.admin("settings set incident.after 1h")
         self.desired.write_text(self.world.desired_state())
-        self.meter.changing("`apply`, with all rows new", partial(self.admin, f"apply {self.desired}"))
-        self.meter.reading("`apply`, without a change", partial(self.admin, f"apply {self.desired}"))
+        yield change("`apply`, with all rows new", partial(self.admin, f"apply {self.desired}"))
+        yield Step("`apply`, without a change", partial(self.admin, f"apply {self.desired}"))
 
-    def send_mail(self) -> None:
-        world, changing = self.world, self.meter.changing
+    def send_mail(self) -> Iterator[Step]:
+        world = self.world
 
         def deliver() -> None:
             self.send("delivered", world.delivered(), "250")
@@ -124,32 +135,25 @@ class Tour:
             self.send("quarantined", world.spam(), "550")
             wait_for("copies", lambda: self.metric("spool_kept_copies") >= 2 * world.messages,
                      PATIENCE_SECONDS, POLL_SECONDS)
-        changing("SMTP: mail that is delivered", deliver)
-        changing("SMTP: unknown recipients", lambda: self.send("junk", world.junk(), "550"))
-        changing("SMTP: mail that fails", fail)
-        changing("SMTP: mail that is quarantined", quarantine)
-        changing("SMTP: mail that waits", lambda: self.send("waiting", world.waiting(), "250"))
+        yield change("SMTP: mail that is delivered", deliver)
+        yield change("SMTP: unknown recipients", lambda: self.send("junk", world.junk(), "550"))
+        yield change("SMTP: mail that fails", fail)
+        yield change("SMTP: mail that is quarantined", quarantine)
+        yield change("SMTP: mail that waits", lambda: self.send("waiting", world.waiting(), "250"))
 
-    def read_with_commands(self) -> None:
+    def read_with_commands(self) -> Iterator[Step]:
         for command in READING_COMMANDS:
-            self.meter.reading(f"`{command}`", partial(self.admin, command))
+            yield Step(f"`{command}`", partial(self.admin, command))
         for command in (*FRUITLESS_COMMANDS, "doctor"):
-            self.meter.reading(f"`{command}`", partial(self.admin_with_findings, command))
+            yield Step(f"`{command}`", partial(self.admin, command, may_fail=True))
         backup = self.host.folder / "backup"
 
         def back_up() -> None:
             self.admin(f"cluster backup {backup}")
             backup.unlink()
-        self.meter.reading("`cluster backup`", back_up)
+        yield Step("`cluster backup`", back_up)
 
-    def admin_with_findings(self, command: str) -> None:
-        """For a command whose status 1 is a finding. One that fails prints an error."""
-        words = [self.host.program, "--admin", self.host.folder / "data/admin.sock", *command.split()]
-        done = subprocess.run(words, capture_output=True, text=True, check=False)
-        if done.returncode not in (0, 1) or done.stderr.startswith("error"):
-            sys.exit(f"bench: `{command}` has failed: {done.stderr}")
-
-    def read_over_http(self) -> None:
+    def read_over_http(self) -> Iterator[Step]:
         console, site = (f"http://127.0.0.1:{port}" for port in (self.host.console, self.host.http))
         operator = self.ask("operator add bench --role admin")
         browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
@@ -169,27 +173,29 @@ class Tour:
         for what, base, paths in (("Console", console, CONSOLE_PAGES), ("Site", site, SITE_PAGES),
                                   ("A large customer", customer, CUSTOMER_PAGES)):
             for path in paths:
-                self.meter.reading(f"{what}: `{path or '/'}`", partial(visit, base + path))
+                yield Step(f"{what}: `{path or '/'}`", partial(visit, base + path))
+        yield Step("`/metrics`", partial(visit, f"http://127.0.0.1:{self.host.metrics}/metrics"))
         for name in API_CALLS:
-            self.meter.reading(f"API: `{name}`", partial(call, name))
+            yield Step(f"API: `{name}`", partial(call, name))
 
-    def change_queues(self) -> None:
+    def change_queues(self) -> Iterator[Step]:
         for command in (f"forget nobody@{DOWN_DOMAIN}", f"queue hold --domain {DOWN_DOMAIN}",
                         f"queue release --domain {DOWN_DOMAIN}", "queue retry --all"):
-            self.meter.changing(f"`{command}`", partial(self.admin, command))
+            yield change(f"`{command}`", partial(self.admin, command))
 
         def requeue(command: str, outcome: str) -> None:
             before = self.results(outcome)
             self.await_results(outcome, before + int(self.ask(command)["changed"]))
         for kind, outcome in ("failed", "failed"), ("quarantined", "delivered"):
             command = f"queue retry --{kind} --domain {BUSY_DOMAIN}"
-            self.meter.changing(f"`{command}`, to the results", partial(requeue, command, outcome))
+            yield change(f"`{command}`, to the results", partial(requeue, command, outcome))
         command = "queue delete --quarantined --all"
-        self.meter.changing(f"`{command}`", partial(self.admin, command))
+        yield change(f"`{command}`", partial(self.admin, command))
 
-    def change_hosts(self) -> None:
+    def change_hosts(self) -> Iterator[Step]:
         restarted = self.fleet.hosts[1]
         restarted.stop()
+        wait_for("a host to end", lambda: not listening(restarted.port))
 
         def start() -> None:
             restarted.start()
@@ -197,14 +203,14 @@ class Tour:
 
         def drain() -> None:
             self.admin("host drain mx3")
-            wait_for("the drain", lambda: '"retired"' in self.admin("host show mx3 --output json"),
+            wait_for("the drain", lambda: self.ask("host show mx3")["state"] == "retired",
                      PATIENCE_SECONDS, POLL_SECONDS)
-        self.meter.changing("The start of a host after a crash", start)
-        self.meter.changing("`host drain`, to its end", drain)
+        yield change("The start of a host after a crash", start)
+        yield change("`host drain`, to its end", drain)
 
-    def end_outage(self) -> None:
+    def end_outage(self) -> Iterator[Step]:
         def deliver() -> None:
             self.network.call("open", port=self.world.down_port)
             self.admin("queue retry --all")
             self.await_arrivals("waiting")
-        self.meter.changing("The delivery of all mail that has waited", deliver)
+        yield change("The delivery of all mail that has waited", deliver)

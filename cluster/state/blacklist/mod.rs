@@ -121,13 +121,11 @@ pub struct Exemption {
     pub until: Option<UnixTime>,
 }
 
-/// Everything that the blacklist knows about one address.
+/// What the blacklist has recorded and concluded about one address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct BlacklistEntry {
     /// The times of the newest rejections that count, the oldest first.
     pub rejections: Vec<UnixTime>,
-    /// The server's replies for `rejections`, oldest first. Older replies may have been dropped.
-    pub notes: Vec<RejectionNote>,
     /// When the blacklisting of the address ends or ended.
     pub listed_until: Option<UnixTime>,
     /// When the address stops or stopped being trusted because of accepted mail.

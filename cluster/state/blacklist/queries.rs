@@ -9,7 +9,7 @@ use super::guard::Guarded;
 use super::leaf::AddressHistory;
 use super::{
     Blacklist, BlacklistCounts, BlacklistEntry, Exemption, FrozenDomain, Policies,
-    RejectedRecipient,
+    RejectedRecipient, RejectionNote,
 };
 use crate::{State, domain_of};
 
@@ -43,7 +43,7 @@ impl<'a> BlacklistView<'a> {
         self.table.should_record_accepted(self.policies, address, now)
     }
 
-    /// Returns all that the blacklist knows about an address, or `None` if it knows nothing.
+    /// Returns the record of an address, or `None` if the blacklist knows nothing about it.
     pub fn entry(self, address: &str, now: UnixTime) -> Option<BlacklistEntry> {
         let history = self.table.history_at(address, now);
         let exemption = self.table.rules.exemption(address, now).cloned();
@@ -54,11 +54,17 @@ impl<'a> BlacklistView<'a> {
         let policy = self.policies.for_domain(domain_of(address));
         Some(BlacklistEntry {
             rejections: history.rejected.as_slice().to_vec(),
-            notes: self.table.notes.get(address, &history.rejected),
             listed_until: policy.listed_until(&history).filter(|_| exemption.is_none()),
             trusted_until: policy.trusted_until(&history),
             exemption,
         })
+    }
+
+    /// Returns the replies that are still stored for the rejections of an address, oldest first.
+    /// This reads all replies, so it is too slow for the way of a message.
+    pub fn notes(self, address: &str, now: UnixTime) -> Vec<RejectionNote> {
+        let history = self.table.history_at(address, now).unwrap_or_default();
+        self.table.notes.get(address, &history.rejected)
     }
 
     /// Returns the blacklisted addresses with the end of each listing, in no particular order.

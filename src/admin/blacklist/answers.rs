@@ -112,8 +112,9 @@ fn entry_row(state: &State, key: &str) -> BlacklistEntryRow {
         };
     };
     // Replies are kept only for the latest rejections.
-    let without_reply = entry.rejections.len().saturating_sub(entry.notes.len());
-    let notes = std::iter::repeat_n(None, without_reply).chain(entry.notes.iter().map(Some));
+    let notes = state.blacklist().notes(key, now);
+    let without_reply = entry.rejections.len().saturating_sub(notes.len());
+    let notes = std::iter::repeat_n(None, without_reply).chain(notes.iter().map(Some));
     let node_name =
         |id| state.hosts().get(id).map_or_else(|| id.to_string(), |host| host.name.clone());
     let row = |(at, note): (&UnixTime, Option<&RejectionNote>)| RejectionRow {

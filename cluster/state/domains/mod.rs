@@ -103,8 +103,12 @@ impl Domains {
 
     /// Returns all domains, in order of name.
     pub fn iter(&self) -> impl Iterator<Item = &Domain> {
+        self.in_order().iter().map(Arc::as_ref)
+    }
+
+    fn in_order(&self) -> &[Arc<Domain>] {
         let sort = || self.rows.sorted().into_iter().map(|row| Arc::clone(&row.value)).collect();
-        self.sorted.get_or_init(sort).iter().map(Arc::as_ref)
+        self.sorted.get_or_init(sort)
     }
 
     /// Returns whether it is certain, from a cheap pointer comparison, that no row has changed
@@ -121,8 +125,9 @@ impl Domains {
         count: usize,
         is_wanted: impl Fn(&Domain) -> bool,
     ) -> impl Iterator<Item = &Domain> {
-        let rows = self.rows.first(count, |row| row.key.as_str() > after && is_wanted(&row.value));
-        rows.into_iter().map(|row| row.value.as_ref())
+        let rows = self.in_order();
+        let later = &rows[rows.partition_point(|row| row.name.as_str() <= after)..];
+        later.iter().map(Arc::as_ref).filter(move |row| is_wanted(row)).take(count)
     }
 
     /// Returns a customer's domains, in order of name.

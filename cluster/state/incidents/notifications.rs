@@ -4,14 +4,16 @@
 //! sends it again with the same Message-ID.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::io;
 use std::time::Duration;
 
 use mxfleet_util::UnixTime;
 use mxfleet_util::duration::DAY;
+use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
-use crate::table::{Table, save_fields};
+use crate::parts::{Reader, Writer};
+use crate::table::Table;
 
 /// The minimum time between two notifications about new incidents: a customer's domains often share
 /// a server, and hosts notice its fault in one domain after the other.
@@ -49,12 +51,19 @@ impl IncidentNotifications {
     }
 }
 
-/// The incident notifications that each customer received, keyed by customer ID.
+/// The incident notifications that each customer received, keyed by customer ID. The outage of a
+/// provider brings a command for each of its customers, so a change must not copy the other rows.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Notifications(Arc<BTreeMap<String, IncidentNotifications>>);
+pub(super) struct Notifications(RedBlackTreeMapSync<String, IncidentNotifications>);
 
 impl Table for Notifications {
-    save_fields!(0);
+    fn save(&self, out: &mut Writer<'_>) -> io::Result<()> {
+        out.rows(&self.0)
+    }
+
+    fn load(&mut self, input: &mut Reader<'_>) -> io::Result<()> {
+        input.rows(|(customer, row)| self.0.insert_mut(customer, row))
+    }
 }
 
 impl Notifications {
@@ -75,13 +84,14 @@ impl Notifications {
         ended: &[String],
         now: UnixTime,
     ) {
-        let row = Arc::make_mut(&mut self.0).entry(customer.to_owned()).or_default();
+        let mut row = self.0.get(customer).cloned().unwrap_or_default();
         row.domains.extend(started.iter().cloned());
         row.domains.retain(|domain, _| !ended.contains(domain));
         if !started.is_empty() {
             row.sent_at.retain(|at| now < *at + DAY);
             row.sent_at.push(now);
         }
+        self.0.insert_mut(customer.to_owned(), row);
     }
 
     pub(super) fn sweep(&mut self, now: UnixTime) {
@@ -89,14 +99,12 @@ impl Notifications {
             let is_recent = |at: &UnixTime| now < *at + DAY;
             !row.domains.is_empty() || row.sent_at.iter().any(is_recent)
         };
-        if !self.0.values().all(is_needed) {
-            Arc::make_mut(&mut self.0).retain(|_, row| is_needed(row));
+        for (customer, _) in self.0.clone().iter().filter(|(_, row)| !is_needed(row)) {
+            self.forget(customer);
         }
     }
 
     pub(super) fn forget(&mut self, customer: &str) {
-        if self.0.contains_key(customer) {
-            Arc::make_mut(&mut self.0).remove(customer);
-        }
+        self.0.remove_mut(customer);
     }
 }

@@ -164,6 +164,8 @@ async fn unpark(
         (tracker.active.get(&id).copied(), tracker.pace.get(to).copied())
     });
     let mut ids = match active.map(|active| active.stage) {
+        // Kept mail that is requeued says nothing about the next deliveries.
+        None if !cx.spool.is_waiting(id) => Vec::new(),
         // A backlog would otherwise cost a sync and a call for each message. The number follows the
         // pace of the destination, because a crash marks each unparked message as a possible
         // duplicate.

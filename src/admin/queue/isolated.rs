@@ -63,15 +63,9 @@ async fn matching_ids(
     after: Option<EntryId>,
     limit: usize,
 ) -> Answer<Vec<EntryId>> {
-    let mut ids = Vec::new();
-    for id in copies.suspended().into_iter().filter(|id| Some(*id) > after) {
-        if ids.len() == limit {
-            break;
-        } else if *matcher == Matcher::default()
-            || queue.read_matching(id, matcher).await?.is_some()
-        {
-            ids.push(id);
-        }
+    let later = copies.suspended().into_iter().filter(|id| Some(*id) > after);
+    if *matcher == Matcher::default() {
+        return Ok(later.take(limit).collect());
     }
-    Ok(ids)
+    Ok(queue.read_matching(&Vec::from_iter(later), matcher, limit, |_, message| message.id).await?)
 }

@@ -151,7 +151,7 @@ async fn change(
     done: &mut Vec<EntryId>,
 ) -> Result<QueueChanged, ApiError> {
     let mut counts = QueueChanged::default();
-    let (ids, matcher) = match selection.messages(&queue.state())? {
+    let (mut ids, matcher) = match selection.messages(&queue.state())? {
         ParsedSelection::Ids(ids) => {
             for id in ids {
                 counts.add(change_one(queue, id, &Matcher::default(), operation, actor).await?);
@@ -161,10 +161,10 @@ async fn change(
         }
         ParsedSelection::Matching(matcher) => (queue.ids(matcher.destination.as_ref()), matcher),
     };
+    if matcher.needs_envelope() {
+        ids = queue.read_matching(&ids, &matcher, usize::MAX, |_, message| message.id).await?;
+    }
     for id in ids {
-        if matcher.needs_envelope() && queue.read_matching(id, &matcher).await?.is_none() {
-            continue;
-        }
         // A bounce by conditions skips held messages, because the operator who held a message wants
         // to decide about it.
         if operation == Operation::Bounce && queue.is_held(id) {

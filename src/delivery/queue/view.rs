@@ -7,10 +7,10 @@ use mxfleet_base::smtp::{Destination, Quarantined};
 use mxfleet_base::system::clock::{self, timestamp};
 use mxfleet_base::system::queue_clock::Timeline;
 use mxfleet_base::telemetry::metrics::METRICS;
-use mxfleet_spool::{EntryId, Message};
+use mxfleet_spool::{EntryId, Message, ReadError};
 use mxfleet_state::OwnerId;
 use mxfleet_state::incidents::{ProblemKind, ServerProblem};
-use mxfleet_util::UnixTime;
+use mxfleet_util::{UnixTime, spawn_blocking};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
@@ -23,6 +23,8 @@ use crate::worker::{OperateError, QueueManager};
 
 /// The most messages that are listed while the schedule is locked once.
 const PAGE_SIZE: usize = 10_000;
+/// The most messages that are read in one blocking call. A shutdown has to wait for the call.
+const READS_AT_ONCE: usize = 500;
 /// How many unknown recipients count as one address guess until their server answers clearly.
 const UNANSWERED_PER_GUESS: u64 = 10;
 
@@ -250,9 +252,8 @@ impl QueueManager {
                 Some((id, schedule.jobs.recipients(id, &to)))
             });
             let Some((id, own)) = oldest else { continue };
-            let Some(message) = self.read_matching(id, &Matcher::default()).await? else {
-                continue;
-            };
+            let mut read = self.read_matching(&[id], &Matcher::default(), 1, |_, it| it).await?;
+            let Some(message) = read.pop() else { continue };
             // The message may also wait for other destinations, whose servers gave other replies.
             let own = own.iter().filter_map(|index| recipient(self, &message, *index as usize));
             destination.last_reply =
@@ -347,13 +348,8 @@ impl QueueManager {
             let mut ids: Vec<EntryId> = jobs.into_iter().map(|job| job.id).collect();
             ids.dedup();
             after = ids.last().copied().or(after);
-            for id in ids {
-                if entries.len() < limit {
-                    entries.extend(
-                        self.read_matching(id, matcher).await?.map(|one| entry(self, &one)),
-                    );
-                }
-            }
+            let view = |queue: &Self, message| entry(queue, &message);
+            entries.extend(self.read_matching(&ids, matcher, limit - entries.len(), view).await?);
             if is_end {
                 break;
             }
@@ -361,22 +357,33 @@ impl QueueManager {
         Ok(entries)
     }
 
-    /// Reads a message; `None` if it does not match, is only a copy, is damaged, or has left the
-    /// queue.
+    /// Reads the messages `ids` in order, and returns the `view` of the first `limit` that match.
+    /// Those that are only copies, are damaged, or have left the queue are skipped.
     ///
     /// # Errors
     ///
-    /// Returns [`OperateError::Unreadable`] if the process lacks file descriptors or memory.
-    pub async fn read_matching(
+    /// Fails if the process lacks file descriptors or memory, or is stopping.
+    pub async fn read_matching<T: Send + 'static>(
         &self,
-        id: EntryId,
+        ids: &[EntryId],
         matcher: &Matcher,
-    ) -> Result<Option<Message>, OperateError> {
-        match self.read(id).await {
-            Err(error) if error.is_damage() => Ok(None),
-            read => Ok(read?
-                .filter(|found| !found.hold.is_copy() && matcher.matches(&self.state(), found))),
+        limit: usize,
+        view: fn(&Self, Message) -> T,
+    ) -> Result<Vec<T>, OperateError> {
+        let mut found = Vec::new();
+        for ids in ids.chunks(READS_AT_ONCE).map(<[_]>::to_vec) {
+            let (queue, matcher, missing) = (self.clone(), matcher.clone(), limit - found.len());
+            if missing == 0 {
+                break;
+            }
+            let read = spawn_blocking(move || {
+                let wanted = ids.iter().filter_map(|id| load(&queue, *id, &matcher).transpose());
+                let views = wanted.map(|message| Ok(view(&queue, message?)));
+                views.take(missing).collect::<Result<Vec<T>, ReadError>>()
+            });
+            found.extend(read.await.map_err(|_| OperateError::Stopping)??);
         }
+        Ok(found)
     }
 
     /// Returns the IDs of the messages queued for `destination`, or of all, oldest first.
@@ -418,6 +425,17 @@ impl DestinationView {
     /// Returns what this destination adds to the number of its domain's messages on hold.
     pub fn distinct_held(&self) -> u64 {
         self.held.saturating_sub(self.repeated_held).into()
+    }
+}
+
+fn load(
+    queue: &QueueManager,
+    id: EntryId,
+    matcher: &Matcher,
+) -> Result<Option<Message>, ReadError> {
+    match queue.spool().load(id) {
+        Err(error) if error.is_damage() => Ok(None),
+        read => Ok(read?.filter(|it| !it.hold.is_copy() && matcher.matches(&queue.state(), it))),
     }
 }
 

@@ -4,17 +4,17 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use mxfleet_base::system::random::random_u64;
 use mxfleet_base::telemetry::metrics::METRICS;
 use mxfleet_state::HostId;
 
-use super::format::{Location, RecordHeader, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::format::{
+    Location, RECORD_HEADER_BYTES, RecordHeader, SEGMENT_HEADER_BYTES, SegmentHeader,
+};
 use super::fs::SpoolFile;
 use super::segments::Segment;
 use super::shared::Shared;
-
-/// The capacity that the write buffer keeps between writes.
-const BUFFER_KEPT_BYTES: usize = 1024 * 1024;
 
 /// The segment file that is being appended to, with a buffer of unwritten records.
 pub(super) struct ActiveSegment {
@@ -26,7 +26,10 @@ pub(super) struct ActiveSegment {
     written: u32,
     /// The offset up to which the segment file is on stable storage.
     synced: u32,
-    buffer: Vec<u8>,
+    /// The offset after the last record, including buffered records.
+    end: u32,
+    /// The pieces of the unwritten records. Texts stay where they were received.
+    buffer: Vec<Bytes>,
 }
 
 impl ActiveSegment {
@@ -41,7 +44,7 @@ impl ActiveSegment {
                 Err(error) if may_skip_preallocation(&error) => {}
                 other => other?,
             }
-            file.write_at(0, &header.encode())?;
+            file.write_at(0, &[&header.encode()])?;
             file.sync_data()?;
             shared.fs.sync_dir(&shared.dir)
         })();
@@ -65,6 +68,7 @@ impl ActiveSegment {
             capacity,
             written: end,
             synced: end,
+            end,
             buffer: Vec::new(),
         })
     }
@@ -81,7 +85,7 @@ impl ActiveSegment {
 
     /// Returns the offset after the last record, including buffered records.
     pub(super) fn end(&self) -> u32 {
-        self.written + super::codec::stored_len(self.buffer.len())
+        self.end
     }
 
     pub(super) fn synced_end(&self) -> u32 {
@@ -90,7 +94,7 @@ impl ActiveSegment {
 
     /// Returns the number of buffered bytes that are not written yet.
     pub(super) fn buffered(&self) -> usize {
-        self.buffer.len()
+        (self.end - self.written) as usize
     }
 
     /// Returns whether a record of `bytes` fits. An empty segment accepts a record of any size.
@@ -99,11 +103,13 @@ impl ActiveSegment {
     }
 
     /// Appends a record to the buffer, and returns its location.
-    pub(super) fn put(&mut self, header: &RecordHeader, meta: &[u8], text: &[u8]) -> Location {
+    pub(super) fn put(&mut self, header: &RecordHeader, meta: &[u8], text: Bytes) -> Location {
         let at = self.next_location(header.stored_bytes());
-        header.encode(self.salt, at.offset, &mut self.buffer);
-        self.buffer.extend_from_slice(meta);
-        self.buffer.extend_from_slice(text);
+        let mut head = Vec::with_capacity(RECORD_HEADER_BYTES as usize + meta.len());
+        header.encode(self.salt, at.offset, &mut head);
+        head.extend_from_slice(meta);
+        self.end += super::codec::stored_len(head.len() + text.len());
+        self.buffer.extend([head.into(), text]);
         at
     }
 
@@ -112,10 +118,10 @@ impl ActiveSegment {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        self.file.write_at(u64::from(self.written), &self.buffer)?;
-        self.written = self.end();
+        let pieces = Vec::from_iter(self.buffer.iter().map(Bytes::as_ref));
+        self.file.write_at(u64::from(self.written), &pieces)?;
+        self.written = self.end;
         self.buffer.clear();
-        self.buffer.shrink_to(BUFFER_KEPT_BYTES);
         Ok(())
     }
 

@@ -24,7 +24,7 @@ impl Writer {
         &mut self,
         id: EntryId,
         from: ChunkLocation,
-        text: &[u8],
+        text: &Bytes,
     ) -> Result<(), SpoolError> {
         let to = self.append_chunk(id, text)?;
         // A filter may ask for the text at any time, and reads it from the file.
@@ -38,10 +38,10 @@ impl Writer {
         Ok(())
     }
 
-    fn append_chunk(&mut self, id: EntryId, text: &[u8]) -> Result<ChunkLocation, SpoolError> {
+    fn append_chunk(&mut self, id: EntryId, text: &Bytes) -> Result<ChunkLocation, SpoolError> {
         let header = record::header(Kind::Chunk, id, &[], text);
         self.reserve(header.record_bytes())?;
-        let at = self.put(&header, &[], text);
+        let at = self.put(&header, &[], text.clone());
         let part =
             ChunkLocation { segment: at.segment, offset: at.offset, size: header.text_bytes };
         self.shared.index.lock().segments.add_draft(part.record());

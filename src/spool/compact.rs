@@ -169,7 +169,7 @@ impl<'a> Compaction<'a> {
             ownership: snapshot.ownership,
             updates: stored.updates,
             envelope: stored.envelope.into(),
-            text: stored.text.into(),
+            text: stored.text,
             parts: stored.parts,
             from,
             snapshot: snapshot.entry,

@@ -47,6 +47,8 @@ pub struct Draft {
     buffer: Vec<u8>,
     /// The shared memory that is reserved while `buffer` is larger than a session's own allowance.
     reservation: Option<Reservation>,
+    /// The size of the whole text, if `buffer` was allocated for it, or else 0.
+    expected_bytes: usize,
     bytes: u64,
     /// The number of chunks that the writer has received.
     chunks: usize,
@@ -77,6 +79,7 @@ impl Draft {
             id,
             buffer: Vec::new(),
             reservation: None,
+            expected_bytes: 0,
             bytes: 0,
             chunks: 0,
             replica,
@@ -87,6 +90,20 @@ impl Draft {
             ended: false,
             is_rejected: false,
         }
+    }
+
+    /// Allocates the memory for a text of `bytes` at once if the limits allow that, because a
+    /// buffer that grows is copied each time.
+    pub(super) fn with_size(mut self, bytes: u64) -> Self {
+        let (limits, bytes) = (&self.shared.limits, usize::try_from(bytes).unwrap_or(usize::MAX));
+        let is_small = bytes <= limits.inline_message_bytes_max;
+        if !is_small && bytes <= limits.fresh_message_bytes_max {
+            self.reservation = self.shared.fresh.reserve(bytes);
+        }
+        if is_small || self.reservation.is_some() {
+            (self.buffer, self.expected_bytes) = (Vec::with_capacity(bytes), bytes);
+        }
+        self
     }
 
     /// Returns the queue ID that the message will have.
@@ -143,7 +160,7 @@ impl Draft {
     fn grow(&mut self) -> bool {
         let (limits, length) = (&self.shared.limits, self.buffer.len());
         // A small message needs no reservation: it is written as one record with its envelope.
-        if self.chunks == 0 && length < limits.inline_message_bytes_max {
+        if self.chunks == 0 && length < limits.inline_message_bytes_max.max(self.expected_bytes) {
             return true;
         }
         if length >= limits.fresh_message_bytes_max {

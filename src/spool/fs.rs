@@ -2,21 +2,22 @@
 
 use std::any::Any;
 use std::fs::{File, OpenOptions};
-use std::io;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::io::{self, IoSlice};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
 use rustix::fs::{FallocateFlags, FlockOperation};
+use rustix::io::{pwritev, retry_on_intr};
 
 /// An open file of the spool, which is read and written at explicit offsets.
 pub trait SpoolFile: Send + Sync {
-    /// Writes all of `bytes` at `offset`.
+    /// Writes all `pieces`, one after the other, at `offset`.
     ///
     /// # Errors
     ///
-    /// Fails if the disk is full or faulty. Any part of `bytes` may then have been written.
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Fails if the disk is full or faulty. Any part of them may then have been written.
+    fn write_at(&self, offset: u64, pieces: &[&[u8]]) -> io::Result<()>;
     /// Reads at `offset` into `buffer`, and returns the count. The read is short only at the end of
     /// the file.
     ///
@@ -208,8 +209,18 @@ fn private_file_options() -> OpenOptions {
 }
 
 impl SpoolFile for File {
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.write_all_at(bytes, offset)
+    fn write_at(&self, mut offset: u64, pieces: &[&[u8]]) -> io::Result<()> {
+        let pieces = pieces.iter().filter(|piece| !piece.is_empty());
+        let mut rest = &mut Vec::from_iter(pieces.map(|piece| IoSlice::new(piece)))[..];
+        while !rest.is_empty() {
+            let written = retry_on_intr(|| pwritev(self, rest, offset))?;
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            offset += written as u64;
+            IoSlice::advance_slices(&mut rest, written);
+        }
+        Ok(())
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
@@ -251,11 +262,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn more_pieces_than_one_system_call_takes_are_all_written() {
+        let (file, text) = (tempfile::tempfile().unwrap(), b"0123456".repeat(3000));
+        file.write_at(0, &Vec::from_iter(text.chunks(3))).unwrap();
+        let mut read = vec![0; text.len() + 1];
+        assert_eq!(file.read_at(0, &mut read).unwrap(), text.len());
+        assert_eq!(read[..text.len()], text);
+    }
+
+    #[test]
     fn a_file_keeps_what_is_written_and_reads_zeros_where_space_is_reserved() {
         let dir = tempfile::tempdir().unwrap();
         let file = OsFs.create(&dir.path().join("a")).unwrap();
         file.preallocate(100).unwrap();
-        file.write_at(10, b"hello").unwrap();
+        file.write_at(10, &[b"he", b"", b"llo"]).unwrap();
         let mut buffer = [1; 20];
         assert_eq!(file.read_at(8, &mut buffer).unwrap(), 20);
         assert_eq!(&buffer[..8], b"\0\0hello\0");

@@ -115,7 +115,7 @@ pub(super) enum LiveRecord {
         ownership: Option<Location>,
         updates: Vec<StatusUpdate>,
         envelope: Vec<u8>,
-        text: Vec<u8>,
+        text: Bytes,
         parts: Vec<ChunkLocation>,
         from: u32,
     },

@@ -4,6 +4,8 @@
 //! record comes in the log after every update that is folded into it. So a crash at any moment
 //! leaves one or two complete records of the entry, and recovery can use the newer one.
 
+use bytes::Bytes;
+
 use super::EntryId;
 use super::codec;
 use super::format::{Kind, Location, RECORD_HEADER_BYTES, RecordHeader};
@@ -151,10 +153,10 @@ impl LiveRecord {
         }
     }
 
-    fn text(&self) -> &[u8] {
+    fn text(&self) -> Bytes {
         match self {
-            Self::IndexEntry { text, .. } => text,
-            Self::Update { .. } | Self::Ending { .. } => &[],
+            Self::IndexEntry { text, .. } => text.clone(),
+            Self::Update { .. } | Self::Ending { .. } => Bytes::new(),
         }
     }
 }

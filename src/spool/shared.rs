@@ -208,7 +208,7 @@ pub fn write_file(fs: &dyn SpoolFs, path: &Path, bytes: &[u8]) -> io::Result<()>
         _ => {}
     }
     let file = fs.create(&temporary)?;
-    file.write_at(0, bytes)?;
+    file.write_at(0, &[bytes])?;
     file.sync_data()?;
     fs.rename(&temporary, path)?;
     path.parent().map_or(Ok(()), |dir| fs.sync_dir(dir))

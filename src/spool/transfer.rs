@@ -28,7 +28,7 @@ impl Spool {
             return Err(Full);
         }
         shared.space.check(bytes)?;
-        Ok(Draft::new(shared, id, None))
+        Ok(Draft::new(shared, id, None).with_size(bytes))
     }
 
     /// Returns whether an entry is deliverable, held by an operator, or a copy; `None` if the entry

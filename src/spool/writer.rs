@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use mxfleet_util::workers::blocking_idle;
 use tokio::sync::oneshot;
 
@@ -250,11 +251,11 @@ impl Writer {
         let bytes = meta.encode();
         let text_crc = (codec::stored_len(text.len()), text_crc);
         let header = record::header_with_crc(entry_kind(chunks), id, &bytes, text_crc);
-        let at = self.put(&header, &bytes, &text);
         let size = match chunks {
             0 => text.len() as u64,
             _ => meta.parts.iter().map(|part| u64::from(part.size)).sum(),
         };
+        let at = self.put(&header, &bytes, text);
         let mut entry = IndexEntry::new(at, size, parties);
         entry.restore_state(
             ownership,
@@ -308,7 +309,7 @@ impl Writer {
             }
         };
         let header = RecordHeader { ends, ..record::header(kind, id, &meta, &[]) };
-        let placed = self.put(&header, &meta, &[]);
+        let placed = self.put(&header, &meta, Bytes::new());
         debug_assert_eq!(placed, at, "the record is at the reserved position");
         self.unsynced.push(Unsynced::Change(pending));
     }
@@ -412,7 +413,7 @@ impl Writer {
     }
 
     /// Appends a record at the reserved position, and returns that position.
-    pub(super) fn put(&mut self, header: &RecordHeader, meta: &[u8], text: &[u8]) -> Location {
+    pub(super) fn put(&mut self, header: &RecordHeader, meta: &[u8], text: Bytes) -> Location {
         match self.active.as_mut() {
             Some(active) => active.put(header, meta, text),
             // This case does not occur, because callers reserve a position first.

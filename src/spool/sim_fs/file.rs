@@ -13,7 +13,8 @@ pub(super) struct SimFile {
 }
 
 impl SpoolFile for SimFile {
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    fn write_at(&self, offset: u64, pieces: &[&[u8]]) -> io::Result<()> {
+        let bytes = &pieces.concat()[..];
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         match self.fs.call() {
             Ok(mut disk) => {

@@ -5,6 +5,7 @@
 use mxfleet_base::authentication::{Evidence, fuzzing};
 use mxfleet_base::config::Limits;
 use mxfleet_base::mime::{self, Entity};
+use mxfleet_base::smtp::dots::{Framing, TextScanner};
 use mxfleet_delivery::verdict::parse_dsn;
 use mxfleet_service::operators::mail::Mail;
 
@@ -45,6 +46,8 @@ pub fn dkim(data: &[u8]) {
     let (message, key) =
         end.map_or((&input[..], &[][..]), |end| (&input[..end], &input[end + 1..]));
     let key = text(&key[..key.len().min(RESPONSE_BYTES_MAX)]);
+    // The session has repaired the line ends by then.
+    let message = TextScanner::new(Framing::Chunks).scan(message).text;
     let findings = |size: usize| {
         let mut evidence = Evidence::new("a.test", limits.header_bytes_max, 5);
         message.chunks(size).for_each(|piece| evidence.feed(piece));

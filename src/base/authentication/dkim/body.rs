@@ -2,10 +2,11 @@
 
 use aws_lc_rs::digest::{Context, Digest, SHA256};
 use mail_auth::dkim::Canonicalization;
-use memchr::memchr2;
+use memchr::{memchr_iter, memchr2_iter};
 
-/// How much canonical text is collected before it is hashed.
-const BUFFER_BYTES_MAX: usize = 64 << 10;
+/// How much canonical text is collected before it is hashed. Longer text, such as an attachment, is
+/// hashed where it is.
+const BUFFER_BYTES_MAX: usize = 2048;
 
 /// The running hash of the part of a message body that has arrived.
 pub(super) struct BodyHash {
@@ -27,28 +28,35 @@ impl BodyHash {
         Self { form, hash, line_ends: 0, has_blank: false, has_content: false }
     }
 
-    pub(super) fn write(&mut self, mut text: &[u8]) {
+    /// Adds a piece of the body, in which CR and LF occur only as line ends.
+    pub(super) fn write(&mut self, text: &[u8]) {
         // One call of the hash function is much faster than one for each word.
-        let mut canonical = Vec::with_capacity(text.len());
-        while let Some(end) = memchr2(b'\r', b'\n', text) {
-            self.add_to_line(&text[..end], &mut canonical);
-            self.line_ends += usize::from(text[end] == b'\n');
-            self.has_blank = false;
-            text = &text[end + 1..];
+        let (mut canonical, mut start) = (Vec::new(), 0);
+        if self.form == Canonicalization::Relaxed {
+            for at in memchr2_iter(b' ', b'\t', text).filter(|at| !is_lone_space(text, *at)) {
+                self.add_lines(&text[start..at], &mut canonical);
+                (self.has_blank, start) = (true, at + 1);
+            }
         }
-        self.add_to_line(text, &mut canonical);
+        self.add_lines(&text[start..], &mut canonical);
         self.hash.update(&canonical);
     }
 
-    fn add_to_line(&mut self, mut text: &[u8], canonical: &mut Vec<u8>) {
-        while self.form == Canonicalization::Relaxed
-            && let Some(end) = memchr2(b' ', b'\t', text)
-        {
-            self.add_content(&text[..end], canonical);
-            self.has_blank = true;
-            text = &text[end + 1..];
+    /// Adds text that is canonical already, except that its last line ends may be those of the body.
+    fn add_lines(&mut self, text: &[u8], canonical: &mut Vec<u8>) {
+        let is_content = |byte: &u8| !matches!(byte, b'\r' | b'\n');
+        let start = text.iter().position(is_content).unwrap_or(text.len());
+        let end = text.iter().rposition(is_content).map_or(start, |last| last + 1);
+        self.hold_back(&text[..start]);
+        self.add_content(&text[start..end], canonical);
+        self.hold_back(&text[end..]);
+    }
+
+    fn hold_back(&mut self, line_ends: &[u8]) {
+        if !line_ends.is_empty() {
+            self.line_ends += memchr_iter(b'\n', line_ends).count();
+            self.has_blank = false;
         }
-        self.add_content(text, canonical);
     }
 
     fn add_content(&mut self, content: &[u8], canonical: &mut Vec<u8>) {
@@ -56,18 +64,22 @@ impl BodyHash {
             return;
         }
         for _ in 0..std::mem::take(&mut self.line_ends) {
-            canonical.extend_from_slice(b"\r\n");
-            // The empty lines of earlier pieces can be as long as a whole message.
-            if canonical.len() >= BUFFER_BYTES_MAX {
-                self.hash.update(canonical);
-                canonical.clear();
-            }
+            self.add(b"\r\n", canonical);
         }
         if std::mem::take(&mut self.has_blank) {
-            canonical.push(b' ');
+            self.add(b" ", canonical);
         }
-        canonical.extend_from_slice(content);
+        self.add(content, canonical);
         self.has_content = true;
+    }
+
+    fn add(&mut self, text: &[u8], canonical: &mut Vec<u8>) {
+        if canonical.len() + text.len() <= BUFFER_BYTES_MAX {
+            return canonical.extend_from_slice(text);
+        }
+        self.hash.update(canonical);
+        canonical.clear();
+        self.hash.update(text);
     }
 
     pub(super) fn finish(mut self) -> Digest {
@@ -77,6 +89,13 @@ impl BodyHash {
         }
         self.hash.finish()
     }
+}
+
+/// Returns whether `text` has a space at `at` that the relaxed form leaves as it is.
+fn is_lone_space(text: &[u8], at: usize) -> bool {
+    let around = at.checked_sub(1).and_then(|before| text.get(before..at + 2));
+    matches!(around, Some(&[before, b' ', after])
+        if !matches!(before, b' ' | b'\t') && !matches!(after, b' ' | b'\t' | b'\r' | b'\n'))
 }
 
 impl std::fmt::Debug for BodyHash {
@@ -114,6 +133,26 @@ mod tests {
     fn more_empty_lines_than_the_buffer_holds_are_all_hashed() {
         let body = format!("a{}b\r\n", "\r\n".repeat(BUFFER_BYTES_MAX));
         assert_hash(Canonicalization::Relaxed, &body, 4096, &body);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn random_bodies_have_the_relaxed_form_of_the_rfc(
+            body in "(a|b{700}|[ \t]|\r\n){0,30}",
+            size in 1..5000_usize,
+        ) {
+            let relax = |line: &str| {
+                let words = Vec::from_iter(line.split([' ', '\t']).filter(|it| !it.is_empty()));
+                let indent = if line.starts_with([' ', '\t']) && !words.is_empty() { " " } else { "" };
+                format!("{indent}{}\r\n", words.join(" "))
+            };
+            let lines: String = body.split("\r\n").map(relax).collect();
+            let lines = lines.trim_end();
+            let expected = if lines.is_empty() { String::new() } else { format!("{lines}\r\n") };
+            for size in [size, size % 7 + 1] {
+                assert_hash(Canonicalization::Relaxed, &body, size, &expected);
+            }
+        }
     }
 
     fn assert_hash(form: Canonicalization, body: &str, size: usize, canonical: &str) {

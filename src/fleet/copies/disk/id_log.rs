@@ -33,7 +33,7 @@ impl IdLog {
     /// Appends `ids` and syncs the file. After an error, the next call overwrites these entries.
     pub(crate) fn append(&mut self, ids: &[EntryId]) -> io::Result<()> {
         let entries: Vec<u8> = ids.iter().flat_map(|id| encode(*id)).collect();
-        self.file.write_at(self.bytes, &entries)?;
+        self.file.write_at(self.bytes, &[&entries])?;
         self.file.sync_data()?;
         self.bytes += entries.len() as u64;
         Ok(())

@@ -131,13 +131,11 @@ pub(crate) async fn reseal(cluster: Cluster) {
     let Ok(node) = cluster.node() else { return };
     let state = cluster.view();
     let follows = node.keyring.current(&state) == node.keyring.certificate();
-    if !follows || !node.is_leader() {
+    // Finding the key in use is slow, and only a rotation brings a second one.
+    if !follows || !node.is_leader() || node.keyring.keys().len() < 2 {
         return;
     }
     let (Some(in_use), others) = node.keyring.vault_keys() else { return };
-    if others.is_empty() {
-        return;
-    }
     let (mut secrets, mut bytes) = (Vec::new(), 0);
     for secret in state.sealed_secrets() {
         let (about, before) = (secret.about, secret.sealed);

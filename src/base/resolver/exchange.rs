@@ -2,11 +2,13 @@
 //! missing.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use hickory_proto::op::{Edns, Message, Query, ResponseCode};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use rustix::net::{RecvFlags, recv};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
@@ -115,12 +117,10 @@ async fn over_udp(
     let socket = UdpSocket::bind(any).await?;
     socket.connect(server).await?;
     socket.send(&bytes).await?;
-    // Some servers send more than was requested. The buffer's extra byte reveals a datagram that
-    // did not fit.
-    let mut bytes = Vec::with_capacity(wire::BYTES_MAX + 1);
     loop {
-        bytes.clear();
-        socket.recv_buf(&mut bytes).await?;
+        // A closed port is reported as an error of the socket.
+        let events = Interest::READABLE | Interest::ERROR;
+        let bytes = socket.async_io(events, || receive(&socket)).await?;
         // Late answers to other questions, and forged ones, have another ID.
         if bytes.starts_with(&asked.id.to_be_bytes()) {
             // A truncated answer may end in the middle of a record, so it is not parsed.
@@ -129,6 +129,15 @@ async fn over_udp(
             return if is_truncated { Ok(None) } else { parse(&bytes, query).map(Some) };
         }
     }
+}
+
+/// Receives a datagram on the stack, so that a query holds no large buffer while it waits.
+fn receive(socket: &UdpSocket) -> io::Result<Vec<u8>> {
+    // Some servers send more than was requested. The extra byte reveals a datagram that did not fit.
+    #[expect(clippy::large_stack_arrays, reason = "it is not initialized, and not in a future")]
+    let mut room = [MaybeUninit::uninit(); wire::BYTES_MAX + 1];
+    let ((received, _), _) = recv(socket, &mut room, RecvFlags::empty())?;
+    Ok(received.to_vec())
 }
 
 async fn over_tcp(server: SocketAddr, query: &Query) -> Result<Response, ExchangeError> {

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use hickory_proto::op::Query;
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
 
 use super::exchange::{self, ExchangeError};
 use super::system;
@@ -99,14 +100,14 @@ impl NameServers {
         let turns =
             (0..ROUNDS).flat_map(|round| servers.iter().map(move |server| (round, *server)));
         let mut turns = turns.collect::<Vec<_>>().into_iter();
-        let (mut asked, mut failure) = (JoinSet::new(), QueryFailure::default());
+        let (mut asked, mut failure) = (FuturesUnordered::new(), QueryFailure::default());
         let deadline = tokio::time::sleep(within);
         tokio::pin!(deadline);
         loop {
             let next = turns.find(|(_, server)| !failure.has_error_of(*server));
             if let Some((round, server)) = next {
                 let query = query.clone();
-                asked.spawn(async move {
+                asked.push(async move {
                     let answer = match round {
                         TCP_ROUND => exchange::ask_over_tcp(server, query).await,
                         _ => exchange::ask(server, query).await,
@@ -115,19 +116,18 @@ impl NameServers {
                 });
             }
             tokio::select! {
-                answered = asked.join_next() => match answered {
-                    Some(Ok((server, Ok(answer)))) => {
+                answered = asked.next() => match answered {
+                    Some((server, Ok(answer))) => {
                         if servers.first() != Some(&server) {
                             let until = Instant::now() + PREFERRED_FOR;
                             *self.preferred.lock() = Some((server, until));
                         }
                         return Ok(answer);
                     }
-                    Some(Ok((server, Err(ExchangeError::TooLarge)))) => {
+                    Some((server, Err(ExchangeError::TooLarge))) => {
                         return Err(QueryFailure(vec![(server, ExchangeError::TooLarge)]));
                     }
-                    Some(Ok((server, Err(fault)))) => failure.0.push((server, fault)),
-                    Some(Err(_)) => {}
+                    Some((server, Err(fault))) => failure.0.push((server, fault)),
                     None => return Err(failure),
                 },
                 () = tokio::time::sleep(wait_max), if next.is_some() => {}

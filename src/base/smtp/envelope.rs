@@ -175,7 +175,8 @@ impl Envelope {
             }
             Some(_) | None => domain,
         };
-        (!self.added_fields().contains(SPAM_FLAG)).then_some(confirmed)
+        let mut added = self.insertions.iter().map(|it| &it.fields).chain([&self.filter_fields]);
+        (!added.any(|fields| fields.contains(SPAM_FLAG))).then_some(confirmed)
     }
 
     /// Returns the client's IP address, if the message is reputable.

@@ -124,7 +124,9 @@ pub fn is_unprintable(c: char) -> bool {
 /// Makes outside text safe to show as one line. Call it after the text is decoded.
 pub fn printable(text: &str) -> String {
     let replacement = |c: char| if c == '\t' { ' ' } else { '?' };
-    text.chars().map(|c| if is_unprintable(c) { replacement(c) } else { c }).collect()
+    let mut shown = String::with_capacity(text.len());
+    shown.extend(text.chars().map(|c| if is_unprintable(c) { replacement(c) } else { c }));
+    shown
 }
 
 impl fmt::Display for Reply {

@@ -96,7 +96,10 @@ impl Store {
         now: UnixTime,
     ) -> rusqlite::Result<()> {
         let (mut rows, mut mailboxes) = (changes.rows.clone(), mailboxes.clone());
-        rows.retain(|ProcessCounts(Key(period, at, _), ..)| *at >= period.first_kept(now));
+        // The rows of this process come back from each host that has copied them.
+        rows.retain(|ProcessCounts(Key(period, at, _), process, _)| {
+            *process != self.process && *at >= period.first_kept(now)
+        });
         mailboxes.retain(|row| row.is_kept(Period::Month.first_kept(now)));
         self.write(rows, mailboxes, Values::COUNT, host.map(|host| (host, changes.position)))
     }

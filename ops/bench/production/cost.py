@@ -15,6 +15,8 @@ SECONDS = 10
 TRAFFIC = {"no_junk": (rates.WITHOUT_JUNK, 20), "junk": (rates.WITH_JUNK, 50)}
 # The share of its highest rate at which a busy fleet is measured.
 LOAD = 0.7
+# Busy fleets take many short turns in each round, because the speed of a virtual machine drifts.
+TURNS, TURN_SECONDS = 6, 3
 # The kernel's tracepoints. With segmentation offload, one packet has up to 64 KiB.
 EVENTS = {"raw_syscalls:sys_enter": "calls", "syscalls:sys_enter_fsync": "syncs",
           "syscalls:sys_enter_fdatasync": "syncs", "net:net_dev_queue": "packets"}
@@ -71,8 +73,9 @@ def trial(network, relay, traffic, rate, number=0):
     return rates.measure(network, relay, traffic, rate, number, seconds=SECONDS, may_fail=False)
 
 
-def in_turns(network, relays, traffic, rate, rounds):
-    figures = {relay.name: {"rounds": []} for relay in relays}
+def busy(network, relays, traffic, rate, rounds):
+    figures = {relay.name: {"rounds": []} | traced(relay, lambda: trial(network, relay, traffic, rate),
+                                                   rate * SECONDS) for relay in relays}
     for number in range(rounds):
         for relay in relays:
             usage = Usage(relay)
@@ -81,21 +84,27 @@ def in_turns(network, relays, traffic, rate, rounds):
     return figures
 
 
-def busy(network, relays, traffic, rate, rounds):
-    events = [traced(relay, lambda: trial(network, relay, traffic, rate), rate * SECONDS)
-              for relay in relays]
-    figures = in_turns(network, relays, traffic, rate, rounds)
-    return {relay.name: figures[relay.name] | counts for relay, counts in zip(relays, events)}
+def in_short_turns(network, fleets, traffic, rate, number):
+    """One round. An attempt that is deferred while the machine stalls does not count."""
+    usages, before = [Usage(fleet) for fleet in fleets], network.served.copy()
+    for turn in range(TURNS):
+        for fleet in fleets[::-1 if turn % 2 else 1]:
+            rates.measure(network, fleet, traffic, rate, number * TURNS + turn, seconds=TURN_SECONDS)
+    served, offered = network.served - before, TURNS * round(rate * TURN_SECONDS)
+    return [usage.per(served[fleet.name]) | {"rate": rate, "served": served[fleet.name] / offered}
+            for fleet, usage in zip(fleets, usages)]
 
 
 def loaded(network, fleets, rounds):
     """The highest rate of each fleet, and their costs near that of the last one."""
     figures = {}
     for name, (traffic, _) in TRAFFIC.items():
-        highest = {fleet: found["best"][0]["rate"]
-                   for fleet, found in rates.compare(network, fleets, traffic, 1).items()}
-        costs = in_turns(network, fleets, traffic, round(LOAD * highest[fleets[-1].name]), rounds)
-        figures[name] = {fleet: costs[fleet] | {"highest": highest[fleet]} for fleet in costs}
+        found = rates.compare(network, fleets, traffic, 1)
+        highest = [found[fleet.name]["best"][0]["rate"] for fleet in fleets]
+        costs = [in_short_turns(network, fleets, traffic, round(LOAD * highest[-1]), number)
+                 for number in range(rounds)]
+        figures[name] = {fleet.name: {"highest": rate, "rounds": own}
+                         for fleet, rate, own in zip(fleets, highest, zip(*costs))}
     return figures
 
 

@@ -9,8 +9,9 @@ from typing import NamedTuple
 
 from production.relays import Fleet
 
-# Work that follows a step, such as copies, records of the trace and statistics, counts for this long.
-AFTERMATH_SECONDS = 3
+# Work that follows a change, such as copies, the trace and statistics, counts for this long. Statistics
+# are written every ten seconds, and other hosts fetch them within five more.
+AFTERMATH_SECONDS = 16
 # The cheapest of these counts, because the hosts do periodic work beside a step.
 REPETITIONS = 3
 

@@ -40,7 +40,7 @@ fn the_debian_package_is_complete_and_works() {
         "./usr/share/doc/mxfleet/ops/runbooks/MxfleetNodeDown.md",
         "./usr/share/doc/mxfleet/ops/docs/reference/limits.md",
         "./usr/share/doc/mxfleet/changelog.gz",
-        "./usr/share/doc/mxfleet/ops/bench/RESULTS.md",
+        "./usr/share/doc/mxfleet/ops/docs/performance.md",
     ] {
         let owned = |line: &str| line.ends_with(path) && line.contains(" root/root ");
         assert!(contents.lines().any(owned), "no {path} of root's:\n{contents}");

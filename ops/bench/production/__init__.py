@@ -1,1 +1,1 @@
-"""The benchmark with real traffic. `RESULTS.md` describes the method."""
+"""The benchmark with real traffic. `ops/docs/performance.md` describes the method."""

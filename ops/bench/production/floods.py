@@ -6,7 +6,7 @@ from .network import CUSTOMERS, UP_PORT
 from .relays import UNLISTED, Fleet, TunedPostfix
 
 # The junk, in multiples of mxfleet's highest rate.
-MULTIPLES = 0.5, 1, 2, 5, 10, 20
+MULTIPLES = 0.5, 1, 2, 5, 10
 # The same for a flood that hits an idle host.
 SUDDEN = 10
 # Messages per second of known senders, and of first-time senders.

@@ -75,10 +75,10 @@ def whole(network, rounds, earlier, into):
     figures["floods"] = floods.measure(network, capacity)
     figures["verified"] |= {"growing fleet": balance} | figures["floods"].pop("verified")
     figures["minutes"] = (time.monotonic() - start) / 60
-    into.mkdir(parents=True, exist_ok=True)
-    (into / "figures.json").write_text(json.dumps(figures) + "\n")
+    (into / report.FIGURES).parent.mkdir(parents=True, exist_ok=True)
+    (into / report.FIGURES).write_text(json.dumps(figures) + "\n")
     print(report.write(figures, into))
-    print(f"The page and its graphs are in {into}.", file=sys.stderr)
+    print(f"The pages and their graphs are in {into}.", file=sys.stderr)
 
 
 def main(mode, rounds, seed, earlier, into):

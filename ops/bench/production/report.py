@@ -1,4 +1,4 @@
-"""Writes the figures into the page of results, between its marks, and draws the graphs.
+"""Writes the figures into the pages on performance and sizing, between their marks, and draws the graphs.
 
 To change the form without measuring again, run this in `ops/bench`:
 
@@ -16,7 +16,7 @@ from . import incidents, sizing
 from .floods import IN_TIME, MULTIPLES
 from .rates import LIMIT, SIMULATED
 
-PAGE = Path(__file__).parents[1] / "RESULTS.md"
+OPS, PAGES, FIGURES = Path(__file__).parents[2], ("docs/performance.md", "docs/sizing.md"), "bench/figures.json"
 RELAYS, FLEETS = ("mxfleet", "Postfix"), ("fleet", "three Postfix")
 COSTS = {"fleet": "mxfleet with copies", "earlier": "The earlier build", "three Postfix": "Postfix"}
 TRAFFIC = {"junk": "95% junk", "no_junk": "No junk"}
@@ -121,7 +121,9 @@ def loaded(figures):
         rows.append((f"**{TRAFFIC[traffic]}:** the highest rate", *map(number, each(measured, "highest"))))
         rows.append((f"CPU for each of {trials[0][0]['rate']:.0f} attempts per second, ms",
                      *map(spread, times)))
-        rows.append(("Times that of the last column", *(ratio(one, times[-1]) for one in times)))
+        rows.append(("Times that of the last column, in all rounds",
+                     *(f"{sum(one) / sum(times[-1]):.3f}" for one in times)))
+        rows.append(("Attempts that were served", *(f"{min(each(one, 'served')):.1%}" for one in trials)))
         rows.append(("KiB written", *(spread(each(one, "kib")) for one in trials)))
     return table(*rows)
 
@@ -294,25 +296,27 @@ def draw_floods(figures, path):
 set terminal svg size 900,440 font "sans-serif,13" background "white"
 set output "{path}"
 set ylabel "Good mail delivered within {IN_TIME} s"
-set logscale x; set xrange [0.45:22]; set xtics {MULTIPLES}; set yrange [-3:103]
+set logscale x; set xrange [0.45:11]; set xtics {MULTIPLES}; set yrange [-3:103]
 set format y "%g%%"; set grid lc "gray80"; set border 3; set tics nomirror
 set key below reverse Left samplen 4 height 1; set multiplot layout 1,2
 """ + "\n".join(script) + "unset multiplot\n")
 
 
 def write(figures, folder):
-    """Returns the text of the page."""
+    """Returns the text of the pages. `folder` gets the layout of `ops`."""
     parts = {part.__name__: part
              for part in (run, costs, rates, one_host, cores, floor, stall, floods, days, backlog,
                           sudden, domains, hosts, sizes, verified)}
-    text = re.sub(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)",
-                  lambda found: f"{found[1]}{parts[found[2]](figures)}\n{found[3]}",
-                  PAGE.read_text(), flags=re.DOTALL)
-    (folder / PAGE.name).write_text(text)
-    draw(figures, folder / "latency.svg")
-    draw_floods(figures, folder / "floods.svg")
-    return text
+    (folder / "docs/pictures").mkdir(parents=True, exist_ok=True)
+    for page in PAGES:
+        (folder / page).write_text(re.sub(
+            r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)",
+            lambda found: f"{found[1]}{parts[found[2]](figures)}\n{found[3]}",
+            (OPS / page).read_text(), flags=re.DOTALL))
+    draw(figures, folder / "docs/pictures/latency.svg")
+    draw_floods(figures, folder / "docs/pictures/floods.svg")
+    return "\n".join((folder / page).read_text() for page in PAGES)
 
 
 if __name__ == "__main__":
-    write(json.loads(Path(sys.argv[1], "figures.json").read_text()), Path(sys.argv[1]))
+    write(json.loads(Path(sys.argv[1], FIGURES).read_text()), Path(sys.argv[1]))

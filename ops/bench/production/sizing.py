@@ -1,4 +1,4 @@
-"""What each of three hosts needs. `RESULTS.md` explains the assumptions."""
+"""What each of three hosts needs. `ops/docs/sizing.md` explains the assumptions."""
 import math
 import statistics
 
@@ -17,7 +17,7 @@ KEPT_DAYS = 30
 BASE_BYTES = 1 << 30
 # The junk of five days is for this share of different addresses, which every host remembers.
 BLACKLIST_DAYS, DISTINCT_SHARE = 5, 0.1
-# From COMPONENTS.md: memory for an address, and for a queued message with its copy.
+# Memory for an address, and for a queued message with its copy, from the benches `fleet` and `spool`.
 ADDRESS_BYTES, QUEUED_BYTES = 76, 350
 # By default, the queue of one customer may use a fifth of the free disk, and the trace a tenth.
 QUEUE_ROOM, TRACE_ROOM = 5, 10

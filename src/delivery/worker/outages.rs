@@ -48,9 +48,14 @@ impl QueueManager {
         let count = move |engine: &Engine, kept: &KeptIndex| {
             let domains = HashMap::<_, _>::from_iter(domains);
             let since = |to: &Destination| domains.get(&to.period(&state)?);
+            let earliest = domains.values().min();
+            // Each all-clear reads all kept mail. Most of that is spam or older than the outages,
+            // and is skipped before the costly search for its route.
             let is_meant = |row: &&KeptRecipient| {
-                let since = since(&row.to.routed(&state));
-                row.quarantined().is_none() && since.is_some_and(|since| row.failed_at >= *since)
+                let has_failed_since = |since: &UnixTime| row.failed_at >= *since;
+                row.quarantined().is_none()
+                    && earliest.is_some_and(has_failed_since)
+                    && since(&row.to.routed(&state)).is_some_and(has_failed_since)
             };
             // Mail moves from the index to the schedule, and from there to the count of deliveries.
             // So it is not missed if they are read in this order.

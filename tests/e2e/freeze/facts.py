@@ -60,7 +60,8 @@ def save_text(workspace, host, queue_id, mail):
 
 def has_statistics(host, history, queued):
     """Whether the counts of each day are those of its mail, and the queue has been measured."""
-    rows = {row["start"][:10]: row for row in host.ask("stats", "--period", "month")["rows"]}
+    stats = host.ask("stats", "--period", "month")
+    rows = {row["start"][:10]: row for row in stats["rows"]}
     for day in history.days:
         statuses = [mail.status for mail in history.mail if mail.day == day]
         rejected, row = statuses.count("rejected"), rows[day]
@@ -69,7 +70,8 @@ def has_statistics(host, history, queued):
         found = [row["accepted"], row["delivered"], row["failed"], sum(row["rejected"].values())]
         if found != expected:
             raise Failure(f"{day} has the counts {found}, not {expected}")
-    return rows[history.days[-1]]["queued"] == queued
+    # The peak may also include a message that was being delivered.
+    return stats["queued"] == queued <= rows[history.days[-1]]["queued"]
 
 
 def commands(fleet, history, messages):

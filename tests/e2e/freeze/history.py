@@ -152,6 +152,9 @@ class History:
         self.send(host, f"late-large-{host.name}@bravo.test", lines=LARGE_LINES)
         self.await_results()
         self.fleet.await_trace_logs()
+        # A lost host takes its last ten seconds of counts along, unless this query has fetched them.
+        query = ("stats", "--since", self.days[-1], "--host", host.name)
+        eventually("the counts", lambda: self.fleet.nodes[0].ask(*query)["rows"][0]["accepted"] == 2)
         self.fleet.lose(host)
 
     def fail_and_quarantine(self):

@@ -149,7 +149,7 @@ fn customer_rule(call: &CustomerCall) -> Rule {
 fn domain_rule(call: &DomainCall) -> Rule {
     let of = |permission, name: &String| own(permission, [Domain(name.clone())]);
     match call {
-        DomainCall::List(_) => own(Read, []),
+        DomainCall::List(filter) => own(Read, filter.customer.clone().map(Customer)),
         DomainCall::Show { name } | DomainCall::Onboarding { name, test: None, .. } => {
             of(Read, name)
         }

@@ -35,6 +35,9 @@ pub(super) fn run(call: StatsCall, client: &AdminClient, output: Output) -> anyh
         for (reason, count) in stats.total().rejected {
             eprintln!("rejected, {}: {count}", reason.label().to_lowercase());
         }
+        if let removed @ 1.. = stats.total().removed {
+            eprintln!("removed: {removed}");
+        }
         for part in stats.total().encrypted_parts() {
             eprintln!("encrypted: {part}");
         }

@@ -60,6 +60,8 @@ fn removing_the_mail_of_a_domain_spares_the_recipients_of_others() {
     });
     let count = |to| node.json(&["queue", "list", "--to", to]).as_array().unwrap().len();
     eventually("only the other recipient", SOON, || to.map(count) == [0, 1]);
+    let notes = || String::from_utf8(node.try_admin(&["stats"]).stderr).unwrap();
+    eventually("the count of the removal", SOON, || notes().contains("removed: 1\n"));
 }
 
 #[test]

@@ -149,7 +149,7 @@ def stall(figures):
 
 
 def days(figures):
-    rows = [("Good mail", "Relay", "Median, s", "Slowest, s", "Times the usual",
+    rows = [("Good mail", "Relay", "Median, s", "Slowest, s", "Times that of a usual day",
              "Not accepted", "No result")]
     for day, what in (("usual", "A usual day"), ("slow_dns", "A slow resolver")):
         for relay in RELAYS:
@@ -204,7 +204,7 @@ def sudden(figures):
 def domains(figures):
     seconds, pages = figures["domains"]["seconds"], figures["domains"]["pages"]
     return table(("Three hosts together", "CPU, ms"),
-                 ("One second without mail, by 20 s", spread(seconds)),
+                 ("One second without mail, in samples of 20 s", spread(seconds)),
                  ("The mean of five minutes, in which each host probes each server",
                   number(statistics.mean(seconds))),
                  *((page, spread(times)) for page, times in pages.items()))
@@ -216,7 +216,7 @@ def backlog(figures):
               for start, end in zip([0, *one["tenths"]], one["tenths"])] for one in (ours, theirs)]
     return table(
         (f"{incidents.BACKLOG:,} messages", *RELAYS, "Lead of mxfleet, times"),
-        ("Messages per second, by tenth of the backlog", *map(spread, rates), ratio(*rates)),
+        ("Messages per second, in each tenth of the backlog", *map(spread, rates), ratio(*rates)),
         ("First to last, s", *(number(one["tenths"][-1]) for one in (ours, theirs)), ""),
         ("CPU for each, ms", *(number(one["cpu_ms"]) for one in (ours, theirs)), ""),
         ("Memory while they wait, MiB", *(number(one["mib"]) for one in (ours, theirs)), ""))

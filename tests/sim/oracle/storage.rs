@@ -233,11 +233,14 @@ fn check_progress(mail: &Mail, entries: &Entries, working: &[&Host]) {
         let faults = injected::recent(REPAIR + retry);
         let is_full =
             |host| faults.clone().all(|it| it.host == host && it.effect == Effect::DiskFull);
-        if faults.clone().next().is_some_and(|first| is_full(first.host)) {
+        // Without a quorum, a host must not take a rejection as final if the mailbox may have moved.
+        let needs_quorum = to.is_rejected && to.server.has_second_route();
+        // A host with a full disk does not vote, so a quorum takes at least two others.
+        let can_proceed = !needs_quorum || HOSTS.len() > 2;
+        if can_proceed && faults.clone().next().is_some_and(|first| is_full(first.host)) {
             mail.fail("it is not delivered, although only one disk is full");
         }
-        // Without a quorum, a host must not take a rejection as final if the mailbox may have moved.
-        if to.is_rejected && to.server.has_second_route() {
+        if needs_quorum {
             continue;
         }
         // One of two hosts needs no quorum.
